@@ -1,14 +1,17 @@
-/** Makes one message of all that alerts have to tell at a time: the cause first, then what came with it, then what is over. */
+/**
+ * Combines an alert's pending incidents into one message. Likely causes come first, then their effects, and then
+ * resolved incidents.
+ */
 
 import type { AlertKind, AlertMessage, ToldOf } from '../../model/task/alert.ts'
 import { roughLength } from '../../model/task/schedule/duration.ts'
 
-/** An incident that is about to be told, or that it is over. */
+/** An incident or a resolution that is about to be sent. */
 export interface Telling extends ToldOf {
   readonly label: string
 }
 
-/** What brings others about comes first. */
+/** The incident kinds, ordered so that causes precede their effects. */
 const CAUSES: readonly AlertKind[] = [
   'outage',
   'disk',
@@ -49,7 +52,10 @@ export function messageOf(
   }
 }
 
-/** Tasks that fail alike have one text: 'backup, report and 3 more failed permanently after 5 attempts: refused'. */
+/**
+ * Groups incidents that differ only in their label: 'backup, report and 3 more failed permanently after 5 attempts:
+ * refused'.
+ */
 function joined(tellings: readonly Telling[]): string[] {
   const alike = Map.groupBy(tellings, ({ text, label }) =>
     label !== '' && text.startsWith(`${label} `) ? text.slice(label.length) : text,

@@ -1,12 +1,14 @@
 /**
- * Alerts of one node. Several nodes see the same incident, one cause brings several, and one message tells them all: each node writes what it
- * finds into the queue of the alert, and the one that finds something due there tells all of it (queue.ts has the rules).
+ * Evaluates and sends alerts on one node. Several nodes can see the same incident, and one cause can produce several
+ * incidents. Each node therefore writes its incidents to the alert's shared queue, and one node sends all due entries
+ * in a single message (queue.ts).
  *
- * A mesh that takes no changes, or whose database is silent, has to be told of as well: then one of the nodes that hear each other tells it by
- * itself, and the queue learns that as soon as it can be written. A node that ends before has told what nobody knows of: its end is not told.
- * A node may see an incident and not be allowed to run the alert's command: it leaves the queue to the others.
+ * If the queue cannot be written, one of the connected nodes sends directly and updates the queue later. If that node
+ * stops first, no resolution is sent. A node that may not run the alert's command leaves the sending to the other
+ * nodes.
  *
- * Alerts are read now and then, and when a node says that they were changed. What failed shortly before is looked up in the history.
+ * Alert settings are read periodically, and whenever a node announces a change. Failures shortly before an alert was
+ * added are read from the run history.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -42,59 +44,64 @@ import { AlertRules, type Incident, isWell, type Observed, outageOf, upSinceOf }
 export interface AlertsParts {
   readonly clock: Clock
   readonly observed: () => Promise<Observed>
-  /** The status of the other nodes that are there. */
+  /** Returns the status of the other reachable nodes. */
   readonly others: () => Promise<readonly StatusView[]>
-  /** This node closes, or leaves its mesh. */
+  /** Whether this node is closing or leaving the mesh. */
   readonly isLeaving: () => boolean
-  /** To be told to others: since when some node has been up without a break. */
+  /** Publishes the time since which at least one node has been up continuously. */
   readonly upSince: (at: number) => void
-  /** Calls it when a node has changed alerts. */
+  /** Registers a callback for changes to the alert settings. */
   readonly changed: (look: () => void) => void
-  /** Has those who see runs hear of own tasks that failed since then, and have not succeeded since. */
+  /** Reports to the rules this node's tasks that failed since `at` and have not succeeded afterwards. */
   readonly tellFailedSince: (at: number) => Promise<void>
-  /** When the task, or a one-shot of the handler, succeeded last, as far as this node is the one to know. */
+  /**
+   * Returns when the task, or a one-off task of the handler, last succeeded, if this node is responsible for knowing
+   * that.
+   */
   readonly succeededAt: (subject: string) => Promise<number>
-  /** The page, at that task; undefined: its address is not known. */
+  /** Returns a dashboard link to the task, or undefined if the dashboard's address is unknown. */
   readonly linkTo: (task: string | undefined) => Promise<string | undefined>
-  /** The text of a setting, as its owner has it. */
+  /** Reads a serialized setting from its owner. */
   readonly read: (name: SettingName) => Promise<CallAnswers['setting']>
   readonly change: (name: SettingName, change: EntryChange) => Promise<unknown>
-  /** To be given to those who see runs; undefined: nobody wants to be alerted. */
+  /** Attaches the rules to the engine's failure reports. Undefined detaches them. */
   readonly listen: (rules: AlertRules | undefined) => void
-  /** Rejects if it did not arrive; with `retryable: false` if this node can never send it. */
+  /**
+   * Sends a message, and rejects if delivery fails. The error has `retryable: false` if this node can never send it.
+   */
   readonly deliver: (alert: Alert, message: AlertMessage) => Promise<void>
-  /** An alert can't be delivered. */
+  /** Reports that an alert could not be evaluated or delivered. */
   readonly failed: (line: string) => void
 }
 
-/** Between two looks, ms; all nodes look at the same time. Without any alert looks are rarer. */
+/** The interval between checks. They are aligned to the wall clock, so all nodes check together. */
 const LOOK_MS = 10_000
 const IDLE_MS = 30_000
-/** Until it is known whether others were up before this node, ms. */
+/** The check interval at startup, until this node knows whether other nodes were already up. */
 const MEETING_MS = 1000
 const MEETING_MS_MAX = 60_000
-/** Between two messages of an alert, ms: what comes meanwhile is told together. */
+/** The minimum interval between an alert's messages. Incidents in between are sent together. */
 const QUIET_MS = 30_000
-/** The longest pause before a receiver that was away is tried again, ms. */
+/** The maximum backoff after a failed delivery. */
 const AWAY_MS = 600_000
-/** A node that tells has so long, ms; then another does. More than a delivery may take. */
+/** The duration of the sender's lease. It is longer than the delivery timeout. */
 const TURN_MS = 90_000
-/** So long it is tried to write what this node finds, before it tells it by itself, ms. */
+/** How long a node tries to write the queue before it sends an alert directly. */
 const PATIENCE_MS = 30_000
-/** What was told so is written soon, ms, as this node may end. */
+/** The retry interval for recording sent alerts. It is short, because this node could stop and lose them. */
 const SOON_MS = 2000
-/** What failed so long before an alert was known is told, too, ms. */
+/** A new alert also reports failures from this long before it was added. */
 const BEFORE_MS = 600_000
-/** Incidents of an alert that one look finds. */
+/** The maximum number of incidents per alert and check. */
 const INCIDENTS_MAX = 50
-/** They follow from a store that takes nothing, and are told once that is over. */
+/** These incidents are side effects of a storage outage, so they are suppressed until it ends. */
 const FOLLOWING: ReadonlySet<AlertKind> = new Set(['late', 'never-ran', 'copies'])
 
 export class Alerts {
   readonly #parts: AlertsParts
   #alerts: ReadonlyMap<string, SettingEntry> = new Map()
   #rules: AlertRules | undefined
-  /** Alerts that were there at the last look. */
+  /** The alert names at the last check, joined with commas. */
   #names = ''
   #timer: Timer | undefined
   #isStopped = false
@@ -102,19 +109,19 @@ export class Alerts {
   #isStale = false
   #hasMet = false
   readonly #startedAt: number
-  /** The queues as this node knows them, by alert. */
+  /** This node's latest copy of each alert's queue. */
   readonly #queues = new Map<string, Queue>()
-  /** What this node has told, and has not written yet. */
+  /** The entries that this node has sent but not yet recorded in the shared queue. */
   readonly #told = new Map<string, Queue>()
-  /** Something is to be told then. */
+  /** When the next notification is due. */
   #dueAt = Number.POSITIVE_INFINITY
-  /** When this look began, and since when queues can't be written, monotonic ms. */
+  /** When the current check started, and since when the queues have been unwritable, in monotonic ms. */
   #lookedAt = 0
   #shutAt: number | undefined
-  /** Nodes that tell before this one if none hears the others. */
+  /** The number of nodes that send before this one when all nodes are isolated. */
   #before = 0
   #cutOffAt = Number.NEGATIVE_INFINITY
-  /** Alerts that this node can't send, by their commands. */
+  /** The alert commands that this node is not allowed to run. */
   readonly #barred = new Set<string>()
   #outage: 'unknown' | 'none' | Incident = 'unknown'
 
@@ -163,7 +170,7 @@ export class Alerts {
     this.#timer = clock.setTimer(waitMs, () => void this.#look())
   }
 
-  /** Others may have been up while this node was not: then no outage of all is over now. */
+  /** Finds out whether other nodes were up while this one was down, which rules out a total outage. */
   async #meet(): Promise<void> {
     const { clock, observed, others, upSince } = this.#parts
     const { status } = await observed()
@@ -172,7 +179,7 @@ export class Alerts {
     upSince(upSinceOf([status, ...met]))
   }
 
-  /** While nobody answers, what was known holds. */
+  /** Reloads the alert settings. If they are unavailable, the previous settings stay in effect. */
   async #readAlerts(): Promise<void> {
     try {
       this.#alerts = await this.#read('alerts')
@@ -181,7 +188,10 @@ export class Alerts {
     }
   }
 
-  /** Calls are refused while the mesh takes no work, or this node closes: the next look asks again. */
+  /**
+   * Reports unexpected errors only. A CarillonError is normal while the mesh is not ready or this node is closing, and
+   * the next check retries.
+   */
   #tellFault(error: unknown): void {
     if (!isCarillonError(error)) this.#parts.failed(`Checking for alerts failed: ${String(error)}`)
   }
@@ -198,7 +208,7 @@ export class Alerts {
     const { clock, observed, others } = this.#parts
     const rules = await this.#heard()
     const seen = await observed()
-    // A node that closes takes no new tasks, either.
+    // A closing node rejects new tasks, which must not be reported as an incident.
     if (this.#parts.isLeaving()) return
     if (this.#outage === 'unknown') this.#outage = outageOf(seen, await others()) ?? 'unknown'
     if (!seen.status.takesWork) this.#cutOffAt = clock.now()
@@ -210,27 +220,28 @@ export class Alerts {
       const found = isCutOff ? incidents.filter(({ kind }) => !FOLLOWING.has(kind)) : incidents
       return this.#enter(name, alert, found.slice(0, INCIDENTS_MAX), seen)
     })
-    // What no queue has taken is found again.
+    // If a queue could not be written, keep the incidents for the next check.
     if ((await Promise.all(entered)).includes(false)) return
     if (typeof this.#outage === 'object') this.#outage = 'none'
     rules.took(seen, isCutOff)
   }
 
-  /** An alert that is new here is told of what failed before, too. The others were. */
+  /** Attaches the rules. If the set of alerts has changed, also loads recent failures for the new alerts. */
   async #heard(): Promise<AlertRules> {
     const { clock, listen, tellFailedSince } = this.#parts
     this.#rules ??= new AlertRules(() => clock.now())
     listen(this.#rules)
     const names = [...this.#alerts.keys()].join()
-    // A store that does not answer now has no history, either.
+    // Ignore errors, because the history is unavailable while the store is unreachable.
     if (names !== this.#names) await tellFailedSince(clock.now() - BEFORE_MS).catch(() => undefined)
     this.#names = names
     return this.#rules
   }
 
-  /** Has the queue take what this node finds, and tells what is due there. False: it could not be written. */
+  /** Writes the incidents to the shared queue, and sends any due entries. Returns false if the write failed. */
   async #enter(name: string, alert: Alert, incidents: readonly Incident[], seen: Observed): Promise<boolean> {
-    // Nodes that say all by their database would wait for each other.
+    // Skip the write while the database is unreachable. Nodes that communicate through it would only wait for each
+    // other.
     if (seen.isCutOff === true && this.#shutAt !== undefined)
       return this.#enterAlone(name, alert, incidents, seen)
     const found = new Set(incidents.map(keyOf))
@@ -257,7 +268,10 @@ export class Alerts {
     return true
   }
 
-  /** Nothing can be written: of the nodes that hear each other the first one tells it. Where a database carries all they say, none does. */
+  /**
+   * The fallback for an unwritable queue: the connected node with the lowest store ID sends directly. Nodes that
+   * communicate through the database are all isolated, so they stagger their messages.
+   */
   async #enterAlone(
     name: string,
     alert: Alert,
@@ -280,14 +294,17 @@ export class Alerts {
     return false
   }
 
-  /** As far as this node can know. After a start the others have to look first. */
+  /**
+   * Whether this node can confirm a resolution. After startup, it first gives the other nodes time to refresh the
+   * incident.
+   */
   async #hasPassed(seen: Observed, kind: AlertKind, subject: string, since: number): Promise<boolean> {
     if (seen.now - seen.status.startedAt < STALE_MS) return false
     if (kind !== 'failed' && kind !== 'never-ran') return isWell(kind, subject, seen)
     return (await this.#parts.succeededAt(subject)) > since
   }
 
-  /** Undefined: it is not time yet, or this node may not tell it. */
+  /** Returns the entries to send, or undefined if none are due or this node may not send the alert. */
   #dueIn(queue: Queue, { command = '' }: Alert): Queue | undefined {
     const now = this.#parts.clock.now()
     const { waiting, dueAt } = waitingIn(queue, now)
@@ -297,7 +314,9 @@ export class Alerts {
     return undefined
   }
 
-  /** Takes long, and must not hold up the next look. */
+  /**
+   * Delivers a message and records the result. Callers do not await it, because delivery must not delay the next check.
+   */
   async #send(name: string, alert: Alert, due: Queue): Promise<void> {
     const { clock, linkTo, deliver, failed } = this.#parts
     const entries = Object.entries(due)

@@ -1,4 +1,4 @@
-/** The options of an alert in convenient forms, checked, and made exact. */
+/** Validates alert options and converts them to their stored form. */
 
 import { Type } from '../../lib/json-schema.ts'
 import { redact } from '../../lib/redact.ts'
@@ -102,10 +102,10 @@ export const ALERT_OPTIONS = Type.Object(
 )
 
 const check = checkerOf(ALERT_OPTIONS)
-/** Incidents are looked for every 10 s. */
+/** The lowest allowed value of `again`. Incidents are only checked every 10 seconds. */
 const AGAIN_MS_MIN = 60_000
 
-/** Throws INVALID. */
+/** Validates the options and applies the defaults. Throws INVALID. */
 export function alertOf(options: AlertOptions): Alert {
   if (typeof options !== 'object' || options === null) throw invalid('alert', options, 'an object of options')
   check(options)
@@ -133,7 +133,7 @@ export function checkAlertName(name: unknown): string {
   throw invalid('name', name, NAME_TEXT)
 }
 
-/** The path of a webhook is its secret. */
+/** Returns an alert for display. The webhook's path and query are hidden, because they act as its secret. */
 export function alertView(name: string, alert: Alert): AlertView {
   const url = alert.url === undefined ? null : URL.parse(alert.url)
   const shown =

@@ -1,62 +1,70 @@
 /**
- * The queue of one alert: what goes on, what was told of it, and what is still to be told. It is one entry of a shared setting, which all nodes
- * change by compare-and-set. The functions here say how; notifier.ts reads, writes and sends.
+ * Pure functions on an alert's queue, which tracks its incidents and their notifications. The queue is one entry of a
+ * shared setting, and all nodes update it by compare-and-set. notifier.ts does the I/O.
  *
- * What holds, what would break it, and what prevents that:
- * 1. One node at a time tells, in order: two that see the same would both. Who tells takes the turn with the same write (TURN).
- * 2. Nothing is lost: the node that has the turn dies, or the receiver is away. What is to be told stands here until it has arrived; the turn ends
- *    by itself.
- * 3. Nothing false is told: all nodes were started again since somebody saw it. What lasts, or has passed, has to be seen again and again, by those
- *    who can know, until it is told. Words for the end are made when it is told.
- * 4. An end is told once, and only of what was told: the outage was shorter than the delay, or several nodes told of it without a store. What ends
- *    untold goes; what a node told by itself joins the queue (`withTold`), unless its end was told meanwhile.
+ * Invariants:
+ *
+ * 1. Only one node sends at a time, even if several see an incident. The sender takes a lease (SEND_LEASE_KEY) in the
+ *    same write.
+ * 2. No notification is lost if the sender dies or the receiver is down. It stays queued until it is delivered, and the
+ *    lease expires.
+ * 3. No stale notification is sent, for example after all nodes restart. An ongoing incident or a resolution must be
+ *    observed repeatedly until it is sent. A resolution's text is built when it is sent.
+ * 4. A resolution is sent once, and only for a reported incident. An unreported incident that ends is removed.
+ *    Notifications that a node sent without storage are merged in later (`withSent`), unless their resolution has been
+ *    sent.
  */
 
 import type { AlertKind } from '../../model/task/alert.ts'
 import { overText, type Telling } from './message.ts'
 import type { Incident } from './rules.ts'
 
-/** By incident, and TURN. */
+/** The entries by incident key, plus the lease under SEND_LEASE_KEY. */
 export type Queue = Readonly<Record<string, Entry>>
 
 export interface Entry {
-  /** When it came into the queue; once it was told, when that was. */
+  /** When the entry was queued or, after delivery, when it was sent. */
   readonly at: number
-  /** This is to be told. */
+  /** The text that is waiting to be sent. */
   readonly telling?: string
-  /** When it was told last. Missing: never; without `telling` an earlier version told it. */
+  /** When the incident was last sent. If both this and `telling` are missing, an older version sent it. */
   readonly sent?: number
-  /** Its end was told. */
+  /** Set once the resolution has been sent. */
   readonly isOver?: true
-  /** It was told, and somebody who can know saw then that it has passed. */
+  /** When a node last observed that the reported incident is resolved. */
   readonly passed?: number
   readonly label?: string
   readonly task?: string
-  /** When it began, and when some node saw it last. */
+  /** When the incident began. `last` is when a node last observed it. */
   readonly from?: number
   readonly last?: number
 }
 
-/** Its `at`: nobody tells anything before. Earlier versions take it for an incident that they don't know, and leave it. */
+/**
+ * The key of the sender's lease. No node sends before that entry's `at`. Older versions preserve it as an unknown
+ * incident.
+ */
 export const TURN = ''
-/** So long others have to write what they see of the same cause, ms. */
+/** The delay before sending, in which other nodes can add related incidents. */
 const GATHER_MS = 12_000
-/** What lasts is written again so often, and what was not for so long is no longer known to last, ms. */
+/**
+ * How often an ongoing incident is refreshed. After STALE_MS without a refresh, it is no longer known to be ongoing.
+ */
 const RENEW_MS = 15_000
 export const STALE_MS = 30_000
-/** What lasts is told again after so long; other things are no news by then, ms. */
+/** An ongoing incident is sent again after this time. Other unsent incidents expire after it. */
 const REMIND_MS = 86_400_000
-/** A calendar that ends is told of for months: so often, ms. */
+/** The reminder interval for an expiring calendar, which can be an incident for months. */
 const CALENDAR_MS = 7 * REMIND_MS
-/** What was said to be over, and has come back, is told after so long, ms. */
+/** The delay after a resolution before the same incident is reported again. */
 export const BACK_MS = 300_000
-/** All alerts share 256 KiB. */
+/** These limits exist because the queues of all alerts share 256 KiB. */
 const TEXT_MAX = 500
 const ENTRIES_MAX = 200
-/** They go on until they are no longer found. */
+/** The incident kinds that continue until they are no longer observed. */
 const LASTING: ReadonlySet<string> = new Set<AlertKind>(['disk', 'clock', 'copies', 'never-ran'])
 
-/** What stands in the store, without what is not true any more. */
+/** Returns the stored queue without its stale notifications. */
 export function queueOf(stored: Queue, now: number): Queue {
   const queue: Record<string, Entry> = {}
   for (const [key, entry] of Object.entries(stored)) {
@@ -64,7 +72,7 @@ export function queueOf(stored: Queue, now: number): Queue {
     const { at, sent, last = at } = entry
     const [kind] = incidentOf(key)
     if (telling === undefined) queue[key] = entry
-    // Earlier versions wrote an end before they told it: whether it has passed is to be seen anew.
+    // Older versions stored a resolution before sending it, so it must be observed again.
     else if (isOver === true) queue[key] = { ...rest, sent: sent ?? at }
     else if (now - last < (LASTING.has(kind) ? STALE_MS : REMIND_MS)) queue[key] = entry
     else if (sent !== undefined) queue[key] = rest
@@ -72,7 +80,7 @@ export function queueOf(stored: Queue, now: number): Queue {
   return queue
 }
 
-/** With what a node finds now. */
+/** Returns the queue with this node's current incidents added or refreshed. */
 export function withFound(queue: Queue, incidents: readonly Incident[], now: number, againMs: number): Queue {
   const next: Record<string, Entry> = { ...queue }
   for (const incident of incidents) {
@@ -106,7 +114,8 @@ export function withFound(queue: Queue, incidents: readonly Incident[], now: num
 }
 
 /**
- * With what has passed, as `hasPassed` finds: what was told is to be told to be over, and the rest goes. Evidence has to be later than `since`.
+ * Applies the resolutions that `isResolved` confirms with evidence later than `since`. A reported incident gets a
+ * resolution notice, and an unreported one is removed.
  */
 export async function withPassed(
   queue: Queue,
@@ -118,7 +127,7 @@ export async function withPassed(
     const { at, sent, passed, isOver, label, from = at, last = at } = entry
     const [kind, subject] = incidentOf(key)
     const isTold = telling === undefined || sent !== undefined
-    // Of its disk and its clock a node alone knows: nobody else has to be waited for.
+    // Only the affected node observes its disk and clock, so there is no need to wait for other nodes.
     const isUnseen = kind === 'disk' || kind === 'clock' || (isTold && now - last >= STALE_MS)
     const isEnding = (LASTING.has(kind) || kind === 'failed') && isOver !== true && label !== undefined
     if (!isEnding || !isUnseen || now - (passed ?? 0) < RENEW_MS) continue
@@ -129,7 +138,7 @@ export async function withPassed(
   return next
 }
 
-/** All that is to be told, and from when on. */
+/** Returns the entries that are waiting to be sent, and the earliest time to send them. */
 export function waitingIn(queue: Queue, now: number): { readonly waiting: Queue; readonly dueAt: number } {
   const all = Object.entries(queue).filter(
     ([, { telling, passed = Number.NEGATIVE_INFINITY }]) => telling !== undefined || now - passed < STALE_MS,
@@ -144,7 +153,7 @@ export function tellingOf([key, { telling, label = '', from = 0, last = 0 }]: [s
   return { kind, subject, label, text: overText(kind, label, last - from), isOver: true }
 }
 
-/** The entries once they were told. */
+/** Returns the entries marked as sent. */
 export function toldOf(waiting: Queue, now: number): Queue {
   const told = ({ telling, passed: _, ...rest }: Entry): Entry => ({
     ...{ ...rest, at: now, sent: now },
@@ -153,7 +162,7 @@ export function toldOf(waiting: Queue, now: number): Queue {
   return Object.fromEntries(Object.entries(waiting).map(([key, entry]) => [key, told(entry)]))
 }
 
-/** With what a node has told since. */
+/** Merges the entries that this node has sent into the queue. */
 export function withTold(queue: Queue, told: Queue = {}): Queue {
   const next: Record<string, Entry> = { ...queue }
   for (const [key, entry] of Object.entries(told)) {
@@ -165,7 +174,7 @@ export function withTold(queue: Queue, told: Queue = {}): Queue {
   return next
 }
 
-/** The newest entries, if any differ from what is stored. */
+/** Returns the queue to store, limited to its newest entries, or undefined if nothing has changed. */
 export function changedFrom(stored: Queue, queue: Queue): Queue | undefined {
   const keys = Object.keys(queue)
   if (keys.length === Object.keys(stored).length && keys.every(key => queue[key] === stored[key]))

@@ -1,8 +1,8 @@
 /**
- * What there is to alert of, as one node sees it: made of what happens, and of its status, which is looked at now and then. Nothing here
- * sends anything; notifier.ts sees to it that one of all nodes does.
+ * Detects incidents from one node's events and status. notifier.ts decides which node sends them.
  *
- * An incident has a subject, so that all who see it give it the same name: a task, a handler, a node, or the whole mesh.
+ * Each incident has a subject, which is a task, a handler, a node or the whole mesh. All nodes that see the incident
+ * therefore give it the same key.
  */
 
 import { shortNode } from '../../lib/text.ts'
@@ -18,16 +18,16 @@ import type { FailureReader, RunTotals, TroubledTask } from '../events/events.ts
 export interface Incident {
   readonly kind: AlertKind
   readonly subject: string
-  /** What people call that. The text begins with it where several incidents may differ by it alone. */
+  /** The subject's display name. Texts that start with the label and are otherwise equal are grouped in a message. */
   readonly label: string
   readonly text: string
-  /** It is about the runs of this handler. */
+  /** The affected handler, if any. */
   readonly handler?: string
-  /** It is about this task. */
+  /** The affected task, if any. */
   readonly task?: string
-  /** When it began, if that was before it was found. */
+  /** When the incident began. Defaults to the time of detection. */
   readonly since?: number
-  /** When it happened last, if that was before it was found. */
+  /** When the incident last occurred. Defaults to the time of detection. */
   readonly at?: number
 }
 
@@ -37,59 +37,59 @@ export interface Observed {
   readonly node: string
   readonly totals: RunTotals
   readonly now: number
-  /** What people call a node; default: the end of its id. */
+  /** Returns a node's display name. The default is the end of its ID. */
   readonly nameOf?: (node: string) => string
-  /** The database of this node does not answer. */
+  /** True if this node's database is unreachable. */
   readonly isCutOff?: boolean
-  /** The end of the latest freeze, past or to come: up to then nothing was to begin. */
+  /** When the latest freeze ended or will end. No run is expected to start before then. */
   readonly frozenUntil?: number | undefined
   readonly calendars?: readonly CalendarView[]
-  /** Calendars that are not there, each with a task of this node that waits for it. */
+  /** The missing calendars, each with a local task that needs it. */
   readonly awaited?: ReadonlyArray<{ readonly name: string; readonly task: string }>
 }
 
-/** Runs that failed, or were not begun, since that was last looked at: of a recurring task, or of all other tasks of a handler. */
+/** The failed or overdue runs since the last check, for one recurring task or for all one-off tasks of a handler. */
 interface Trouble {
   readonly handler: string
   readonly label: string
   count: number
-  /** The latest. */
+  /** The ID of the most recently recorded task. */
   task: string
   text: string
   dueAt: number
   seenAt: number
 }
 
-/** What is caught up after a start is the matter of `outage`, ms. */
+/** Late runs are not reported for this long after startup, because the `outage` incident covers them. */
 const STARTING_MS = 120_000
-/** So long copies have to be missing: a node that restarts is no incident, ms. */
+/** Missing replicas are reported only after this time, so that a restart does not fire an alert. */
 const COPIES_MS = 120_000
-/** Subjects of one kind; further ones are left out until these were told. */
+/** The maximum number of subjects per kind. Further subjects are ignored until these have been reported. */
 const SUBJECTS_MAX = 100
-/** A replica sees an overdue task again within seconds: else it is overdue no more, ms. */
+/** Overdue tasks are reported every few seconds. A task without a report for this long is no longer overdue. */
 const SEEN_MS = 30_000
-/** A run that hangs is told after so long, or sooner if `neverRan` is less, ms. */
+/** A stalled run is reported after this time, or after `neverRan` if that is shorter. */
 const HANGING_MS = 60_000
-/** A run that is held is told after so long, ms. */
+/** A run that is blocked by a replay mismatch is reported after this time. */
 const HELD_MS = 30_000
-/** Tasks that died so long ago were told as failures, ms. */
+/** `dead` incidents are suppressed for this long after a failure, if the alert also reports `failed`. */
 const DEAD_MS = 600_000
 
 export class AlertRules implements FailureReader {
   readonly #now: () => number
   readonly #failed = new Map<string, Trouble>()
   readonly #overdue = new Map<string, Trouble>()
-  /** By task. */
+  /** The incidents of tasks that are blocked by a failed dependency, by task ID. */
   readonly #heldUp = new Map<string, Incident>()
   #failedAt = Number.NEGATIVE_INFINITY
-  /** By handler: how many runs of each lag there were. */
+  /** Each handler's start-delay histogram at the last check. */
   readonly #lags = new Map<string, Float64Array>()
   #dead: number | undefined
   #hasToldDead = false
   readonly #copiesWatch = new CopiesWatch()
-  /** Since when this node takes no new tasks. */
+  /** Since when this node has been rejecting new tasks. */
   #shutSince: number | undefined
-  /** By handler: since when nobody runs it. */
+  /** Since when each handler has had no worker. */
   readonly #unserved = new Map<string, number>()
 
   constructor(now: () => number) {
@@ -106,7 +106,7 @@ export class AlertRules implements FailureReader {
     trouble.seenAt = at
   }
 
-  /** Another node owns the task. */
+  /** Records an overdue task that another node owns. */
   overdue(task: TroubledTask, dueAt: number): void {
     const trouble = this.#troubleOf(this.#overdue, task)
     if (trouble === undefined) return
@@ -137,7 +137,7 @@ export class AlertRules implements FailureReader {
     return trouble
   }
 
-  /** What this alert is to tell now. `took` has to be called once all alerts were asked. */
+  /** Returns the alert's current incidents. Call `acknowledge` after evaluating all alerts. */
   incidents(alert: Alert, observed: Observed): Incident[] {
     const { status, now } = observed
     const isStarting = now - status.startedAt < STARTING_MS
@@ -154,7 +154,7 @@ export class AlertRules implements FailureReader {
       ...(isStarting ? [] : [...this.#neverRan(alert, observed), ...this.#late(alert, observed)]),
       ...this.#heldUp.values(),
       ...failures,
-      // Those are the same tasks.
+      // Avoid reporting the same tasks as both failed and dead.
       ...(alert.on.includes('failed') && now - this.#failedAt < DEAD_MS
         ? []
         : this.#deadTasks(alert, status)),
@@ -167,14 +167,14 @@ export class AlertRules implements FailureReader {
     return wanted
   }
 
-  /** What was found is told, or was nobody's matter: only what comes from now on counts. `isLateLeft`: but for late runs. */
+  /** Resets the collected incidents after a check. With `keepLate`, late runs carry over to the next check. */
   took({ status, totals, now }: Observed, isLateLeft = false): void {
     this.#failed.clear()
     if (!isLateLeft) this.#heldUp.clear()
     if (!isLateLeft) for (const { name, lag } of totals) this.#lags.set(name, lag.counts.slice())
     for (const [name, { seenAt }] of this.#overdue) if (now - seenAt > SEEN_MS) this.#overdue.delete(name)
     const { dead } = status.tasks
-    // Once that was told the list has to grow by as much again.
+    // After a report, the number of dead tasks must grow by the threshold again.
     this.#dead = this.#hasToldDead ? dead : Math.min(this.#dead ?? dead, dead)
     this.#hasToldDead = false
     const unserved = new Set(status.withoutWorker.map(({ name }) => name))
@@ -220,7 +220,7 @@ export class AlertRules implements FailureReader {
       const text = `${label} was due ${roughLength(now - dueAt)} ago and has not started`
       incidents.push({ kind: 'never-ran', subject, label, handler, text, since: dueAt })
     }
-    // A store that is alone has nobody else who could tell.
+    // In a mesh, other replicas report overdue tasks. A single node must detect missing workers itself.
     if ((status.mesh?.stores.length ?? 1) > 1) return incidents
     for (const { name, waiting } of status.withoutWorker) {
       const since = this.#unserved.get(name)
@@ -252,12 +252,15 @@ export class AlertRules implements FailureReader {
   }
 }
 
-/** Its runs wait as they should. */
+/** Whether the handler has a rate limit, in which case delays are intended. */
 function hasRate({ limits = [] }: StatusView, handler: string): boolean {
   return limits.some(({ name, rate }) => name === handler && rate !== undefined)
 }
 
-/** What this node does not find is over if it is the one to know. Of its own disk and clock only the node itself does. */
+/**
+ * Whether this node can confirm that an incident it no longer sees is resolved. Only the affected node can do so for
+ * its disk and clock.
+ */
 export function isWell(kind: AlertKind, subject: string, { status, node, isCutOff }: Observed): boolean {
   const { mesh } = status
   const others = (mesh?.stores ?? []).filter(({ state, node: each }) => state === 'live' && each !== node)
@@ -273,7 +276,10 @@ export function isWell(kind: AlertKind, subject: string, { status, node, isCutOf
   }
 }
 
-/** The same rule as on the page; people in several time zones read it. */
+/**
+ * Reports stalled runs by the same rule as the dashboard. Times are in UTC, because readers may be in different time
+ * zones.
+ */
 function hangingRuns({ neverRanMs }: Alert, { hanging = [], now }: StatusView): Incident[] {
   const clock = (at: number): string => {
     const text = new Date(at).toISOString()
@@ -289,7 +295,7 @@ function hangingRuns({ neverRanMs }: Alert, { hanging = [], now }: StatusView): 
     })
 }
 
-/** A rolling deploy may hold a run until its next instance is there. */
+/** Reports replay mismatches after a delay, because a rolling deploy can block a run briefly. */
 function heldRuns({ held = [], now }: StatusView): Incident[] {
   return held
     .filter(({ since }) => now - since >= HELD_MS)
@@ -300,7 +306,10 @@ function heldRuns({ held = [], now }: StatusView): Incident[] {
     })
 }
 
-/** They are found at each look for weeks: as seen once an hour they are written no more often. */
+/**
+ * Reports missing and expiring calendars. These incidents last for weeks, so their time is rounded to limit queue
+ * writes to one per hour.
+ */
 function calendars({ calendars: all = [], awaited = [], now }: Observed): Incident[] {
   const seen = { kind: 'calendar', label: '', at: Math.floor(now / 3_600_000) * 3_600_000 } as const
   const ending = all.flatMap(calendar => {
@@ -318,7 +327,7 @@ function disk({ freeBytes }: Alert, { status, node, nameOf = shortNode, isCutOff
   const { freeBytes: free, takesWork, refusal } = status
   const isLow = free !== null && free < freeBytes
   if (!isLow && takesWork) return []
-  // All nodes have that one database.
+  // All nodes share the database, so the incident has no node as its subject.
   if (isCutOff === true) {
     const text = `the database is unreachable, so new tasks are rejected: ${whyOf(refusal)}`
     return [{ kind: 'disk', subject: '', label: 'the database', text }]
@@ -331,12 +340,15 @@ function disk({ freeBytes }: Alert, { status, node, nameOf = shortNode, isCutOff
   return [{ kind: 'disk', subject: node, label, text }]
 }
 
-/** What callers are told begins with what that means to them. */
+/** Extracts the cause from the rejection message that callers receive. */
 function whyOf(refusal = 'its storage is full'): string {
   return refusal.replace(/^New tasks are rejected until storage recovers: /, '')
 }
 
-/** Of two clocks that differ nobody knows which is wrong: the node with the lesser name tells it. Else the majority knows. */
+/**
+ * Compares this node's clock with the median. With only two nodes, either clock could be wrong, so the node with the
+ * lower name reports.
+ */
 function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: Observed): Incident[] {
   const others = (status.mesh?.stores ?? []).filter(each => each.node !== node && each.skewMs !== null)
   const first = others[0]
@@ -353,24 +365,24 @@ function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: Observed
   return [{ kind: 'clock', subject: node, label, text }]
 }
 
-// --- The report after an outage of everything: no node was up a while ago, and tasks were due meanwhile. Each node knows what it caught up
-// of its own tasks; one of them adds that up, once the work is done. Nodes that were started again one after the other, as in a deploy, know
-// from each other that somebody was always there.
+// --- Reports a total outage, in which tasks were due while no node was up. After the nodes have caught up, their
+// counts of late and missed runs are summed. A rolling restart is not an outage, because nodes tell each other how long
+// the mesh has been up.
 
-/** All nodes have started within this time, ms. */
+/** An outage is reported only if all nodes started within this time. */
 const STARTED_MS = 900_000
-/** Nodes begin to catch up one after the other: so long they have, at least and at most, ms. */
+/** The minimum and maximum time that the report waits for the nodes to catch up. */
 const SETTLED_MS = 30_000
 const PATIENCE_MS = 600_000
-/** What passes in a restart is no outage, ms. */
+/** Missed occurrences within a shorter downtime count as a restart, not an outage. */
 const RESTART_MS = 60_000
 
-/** Since when some node has been up without a break, as far as these know. */
+/** Returns the time since which at least one node has been up continuously. */
 export function upSinceOf(all: readonly StatusView[]): number {
   return Math.min(...all.map(({ startedAt, upSince = startedAt }) => Math.min(startedAt, upSince)))
 }
 
-/** Undefined: it is too early to say. `none`: there was none. */
+/** Returns the outage incident, 'none' if there was no outage, or undefined if it is too early to tell. */
 export function outageOf(
   { status, now }: Observed,
   others: readonly StatusView[],

@@ -1,22 +1,24 @@
-/** The types of all that is recorded. A new event has its line here, or in EngineEvent if clients are told of it. */
+/**
+ * The events that an engine records. Add a new event to InternalEvent, or to EngineEvent if clients should receive it.
+ */
 
 import type { EngineEvent } from '../../model/wire/calls.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 
 export type RecordedEvent = EngineEvent | InternalEvent
 
-/** Clients are not told of these. */
+/** Events that are not sent to clients. */
 type InternalEvent =
-  /** This boot is on the disk, and the node is about to join its mesh. */
+  /** The boot has been persisted, and the node is about to join its mesh. */
   | { readonly type: 'boot'; readonly store: StoreId; readonly boot: number; readonly startId: string }
   | { readonly type: 'view'; readonly view: MemberView }
-  /** This store belongs to a mesh from now on; at each start. */
+  /** This store is now a member of a mesh. The event is recorded at every startup. */
   | { readonly type: 'founded'; readonly meshId: string }
   | { readonly type: 'suspected'; readonly store: StoreId }
   | { readonly type: 'refuted'; readonly store: StoreId }
-  /** This node owns the range from now on, or no longer. */
+  /** This node gained or lost ownership of a range. */
   | { readonly type: 'ownership'; readonly range: number; readonly owns: boolean }
-  /** A change of the range can't be read here; `n` counts those of the actor. */
+  /** The actor's change number `n` could not be decoded on this node. */
   | { readonly type: 'hole'; readonly range: number; readonly actor: string; readonly n: number }
   /** A handler called run.log(). */
   | {
@@ -51,7 +53,7 @@ const OF_RUNS: ReadonlySet<RecordedEvent['type']> = new Set([
   'missed',
 ])
 
-/** It tells of the runs of a task, and not of this node. */
+/** Whether the event concerns a task's runs rather than the node. */
 export function isOfRuns({ type }: RecordedEvent): boolean {
   return OF_RUNS.has(type)
 }

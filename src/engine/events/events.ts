@@ -1,6 +1,6 @@
 /**
- * The record of what happens in a node: each event is recorded once, where it happens, and told to all readers at once. Runs
- * start and end 100,000 times a second, so they are counted, and an event is made of one only if a reader wants it.
+ * The node's internal event bus and counters. Each event is recorded once and passed synchronously to all readers. Runs
+ * can finish 100,000 times a second, so they are only counted unless a reader wants their events.
  */
 
 import { Buckets, Histogram } from '../../lib/histogram.ts'
@@ -10,40 +10,43 @@ import type { EventPublisher } from './publisher.ts'
 
 export interface EventReader {
   read(event: RecordedEvent): void
-  /** `run` and `retry` are to be recorded now. Asked at the end of each run. */
+  /** Whether the reader currently wants `run` and `retry` events. This is checked at the end of each run. */
   readonly wantsRuns?: boolean
 }
 
-/** A task that did not run as it should. */
+/** A task that failed or is overdue. */
 export interface TroubledTask {
   readonly id: string
   readonly handler: string
   readonly recurring: boolean
-  /** What people call it. */
+  /** Returns the task's display name. */
   readonly label?: () => string
 }
 
-/** Told of single runs, so it is there only while somebody wants to be alerted. */
+/** Receives problems with individual runs. A reader is attached only while an alert is configured. */
 export interface FailureReader {
-  /** A run failed for good, or it is not known how it ended. `at`: when, if that was not now. */
+  /** Called when a run fails permanently or its outcome is unknown. `at` defaults to now. */
   failed(task: TroubledTask, attempts: number, error: string, at?: number): void
-  /** The task is due, another node owns it, and no attempt is known. Told again every few seconds. */
+  /** Called every few seconds while a task that another node owns is due and has no known attempt. */
   overdue(task: TroubledTask, dueAt: number): void
-  /** A task with `when` can't run, as the one that it waits for has failed for good. */
+  /** Called when a task with `when` cannot run because its dependency failed permanently. */
   heldUp(task: string, handler: string, by: string, error: string): void
 }
 
 export class Events {
   readonly #readers: EventReader[] = []
-  /** Those that may want runs: each end asks them. */
+  /** The readers that define `wantsRuns`. */
   readonly #runReaders: EventReader[] = []
   troubles: FailureReader | undefined
-  /** Since the start. */
+  /** Totals since the engine started. */
   readonly counters = { created: 0, completed: 0, failed: 0, retried: 0, missed: 0, missedMs: 0 }
-  /** Start of the handler minus scheduled instant, ms. Handlers with a rate are left out: their runs wait as they should. */
+  /**
+   * The delay from the scheduled time to the handler's start, in ms. Rate-limited handlers are excluded, because their
+   * delay is intended.
+   */
   readonly lateness = new Histogram()
   readonly totals = new RunTotals()
-  /** There while somebody in the mesh watches runs. It is asked before an event is made for it. */
+  /** Set while any client in the mesh watches runs. Check `watcher.wants` before building an event. */
   watcher: EventPublisher | undefined
 
   subscribe(reader: EventReader): void {
@@ -61,28 +64,28 @@ export class Events {
   }
 }
 
-// --- Totals of runs by handler, since the start of the engine. Runs end 100,000 times a second, so each costs a look-up and a few
-// additions, and no object. Names are given by users, and may be made by a program: handlers beyond `HANDLERS_MAX` are counted
-// together, so that what reads the totals gets a bounded number of series.
+// --- Run totals per handler since the engine started. Counting a run allocates nothing, because it is on the hot path.
+// Handler names may be generated, so handlers beyond `HANDLERS_MAX` share one entry to bound the number of metric
+// series.
 
-/** Handlers with totals of their own: the first that have runs. */
+/** The first this many handlers that run get their own totals. */
 export const HANDLERS_MAX = 100
 /** The name that all further handlers are counted under. */
 export const OTHER = 'other'
 
-/** The name that a handler is counted under, where those in `known` have a count of their own. */
+/** Returns a handler's metric label. `known` holds the handlers that already have their own. */
 export function labelOf(name: string, known: { has(name: string): boolean; readonly size: number }): string {
   return known.has(name) || known.size < HANDLERS_MAX ? name : OTHER
 }
 
-/** The bounds of the lag, ms. The promises of precision are among them: 100 ms, 1 s, 10 s. */
+/** Histogram buckets for the start delay. They include the precision guarantees of 100 ms, 1 s and 10 s. */
 const LAG_BOUNDS_MS = [
   1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 60_000, 600_000, 3_600_000,
 ]
 
 export class HandlerTotals {
   readonly name: string
-  /** Runs by their end. */
+  /** The number of runs with each outcome. */
   readonly ends: Record<RunEnd, number> = {
     completed: 0,
     failed: 0,
@@ -91,15 +94,15 @@ export class HandlerTotals {
     skipped: 0,
     unknown: 0,
   }
-  /** When a task that runs once succeeded last; 0: none has. */
+  /** When a one-off task last succeeded, or 0 if none has. */
   succeededAt = 0
-  /** Attempts that failed and are tried again. */
+  /** The number of failed attempts that were retried. */
   retried = 0
-  /** Instants that passed without a run. */
+  /** The number of missed occurrences. */
   missed = 0
-  /** Time in handlers, ms. */
+  /** The total time spent in the handler. */
   busyMs = 0
-  /** Start of the handler minus scheduled instant, ms, of first attempts. */
+  /** The delay from the scheduled time to the start of the first attempt, in ms. */
   readonly lag = new Buckets(LAG_BOUNDS_MS)
 
   constructor(name: string) {
@@ -109,7 +112,7 @@ export class HandlerTotals {
 
 export class RunTotals {
   readonly #byName = new Map<string, HandlerTotals>()
-  /** Consecutive runs mostly have the same handler. */
+  /** Caches the last lookup, because consecutive runs usually have the same handler. */
   #last = new HandlerTotals('')
 
   of(name: string): HandlerTotals {
@@ -123,7 +126,7 @@ export class RunTotals {
     return this.#byName.get(label) ?? this.#add(label)
   }
 
-  /** In the order in which they had their first runs. */
+  /** Iterates over the handlers in the order of their first runs. */
   [Symbol.iterator](): Iterator<HandlerTotals> {
     return this.#byName.values()
   }

@@ -1,6 +1,6 @@
 /**
- * The events of the whole mesh at this node: what happens here is announced to all who listen, here and elsewhere, and what others
- * announce is brought to the clients here. Without a network both sides are this node.
+ * Connects this node to the mesh-wide event stream. It publishes local events to all subscribers, and delivers other
+ * nodes' events to local clients. On a standalone node, everything stays local.
  */
 
 import { readable, utf8Of } from '../../lib/bytes.ts'
@@ -17,22 +17,22 @@ interface MeshEventsParts {
   readonly clock: Clock
   readonly events: Events
   readonly topics: Topics | undefined
-  /** The name of this node for others, and of this start of it. */
+  /** Returns the IDs of this node and of its current process. */
   readonly self: () => { readonly node: string; readonly start: string }
   readonly taskOf: (id: string) => TaskRecord | undefined
-  /** A node says that this shared setting has changed. */
+  /** Called when another node announces that a shared setting has changed. */
   readonly settingChanged: (name: string) => void
   readonly requestTurnEnd: () => void
 }
 
-/** Its messages are the names of shared settings that have changed. */
+/** The topic that carries the names of changed shared settings. */
 const SETTINGS = 'settings'
 
 export class MeshEvents {
   readonly #topics: Topics | undefined
   readonly #eventPublisher: EventPublisher
   readonly watching: Watching
-  /** By topic: whether clients here listen, and whether other nodes do. */
+  /** The topics with local subscribers, and the topics with subscribers on other nodes. */
   readonly #here = new Set<string>()
   readonly #elsewhere = new Set<string>()
 
@@ -61,7 +61,7 @@ export class MeshEvents {
     topics?.listen({
       heard: (topic, isHeard) => this.#heard(this.#elsewhere, topic, isHeard),
       message: (topic, bytes) => {
-        // What can't be read is a gap for who listens.
+        // An unreadable message is ignored. Subscribers see it as a gap.
         const text = readable(() => utf8Of(bytes))
         if (text === undefined) return
         if (topic === SETTINGS) settingChanged(text)
@@ -76,7 +76,7 @@ export class MeshEvents {
     this.#eventPublisher.heard(topic, this.#here.has(topic) || this.#elsewhere.has(topic))
   }
 
-  /** From now on this node hears at once of settings that were changed elsewhere. False: it has no topics. */
+  /** Subscribes to announcements of changed settings. Returns false if the node has no pub/sub transport. */
   watchSettings(): boolean {
     this.#topics?.subscribe(SETTINGS)
     return this.#topics !== undefined
@@ -86,7 +86,7 @@ export class MeshEvents {
     this.#topics?.publish(SETTINGS, Buffer.from(name))
   }
 
-  /** The end of a turn. */
+  /** Sends the pending events. Call this at the end of a turn. */
   flush(): void {
     this.#eventPublisher.flush()
   }
@@ -97,31 +97,31 @@ export class MeshEvents {
   }
 }
 
-// --- Watching: brings events of the whole mesh (model/wire/events.ts) to the clients of this engine. Batches of all nodes, this one included,
-// lie here for a moment, in the order in which they came. A client asks for those behind its last one, and is answered when there are some.
-// So a slow client costs no memory: what it comes too late for is gone, which it sees by the numbers of the events.
+// --- Delivers mesh-wide events (model/wire/events.ts) to local clients by long polling. Batches from all nodes go into
+// one bounded buffer, and each client requests the batches after its cursor. A slow client uses no extra memory. It
+// misses batches, and detects the gap from the sequence numbers.
 //
-// This node is subscribed to a topic while a client asks for it, and for a short while after that. A batch from another node is not read
-// here: the thread of the client does that.
+// The node subscribes to a topic while a client polls it, and briefly afterwards. Batches are parsed in the client's
+// thread.
 
 interface WatchingParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  /** Undefined: the node is alone. */
+  /** Undefined on a standalone node. */
   readonly topics: Topics | undefined
-  /** Names this start of the engine. */
+  /** Returns an ID that is unique to this start of the engine. */
   readonly start: () => string
-  /** A client here listens to the topic, or none does any more. */
+  /** Called when a topic gains its first local subscriber or loses its last. */
   readonly heard: (topic: string, isHeard: boolean) => void
 }
 
 type WatchRequest = CallRequest<'watch'>
 
-/** Texts of batches that are kept, characters of all, and of one answer. */
+/** The size limits of the buffer and of one response, in characters. */
 const KEPT_MAX = 4 * 1024 * 1024
 const ANSWER_MAX = 1024 * 1024
-/** A topic is left when nobody has asked for it for so long, ms. */
+/** The node unsubscribes from a topic that no client has polled for this long. */
 const LEAVE_MS = 5000
-/** Clients that wait at once, each with one question. */
+/** The maximum number of concurrent long polls. */
 const WAITING_MAX = 10_000
 
 interface Kept {
@@ -133,11 +133,11 @@ export class Watching {
   readonly #parts: WatchingParts
   #kept: Kept[] = []
   #length = 0
-  /** The number of the first that is kept. */
+  /** The sequence number of the oldest buffered batch. */
   #first = 0
-  /** Their news is the topic of a batch. */
+  /** The waiting polls. They are notified with the topic of each new batch. */
   readonly #polls: LongPolls<string>
-  /** By topic: how many questions are open, and when the last one was answered. */
+  /** For each topic, the number of open polls and the time of the last response. */
   readonly #wanted = new Map<string, { open: number; at: number }>()
   #leaving: Timer | undefined
 
@@ -146,7 +146,7 @@ export class Watching {
     this.#parts = parts
   }
 
-  /** A batch has come, from this node or another one. */
+  /** Buffers a local or remote batch, and wakes the polls for its topic. */
   take(topic: string, text: string): void {
     if (!this.#wanted.has(topic)) return
     this.#kept.push({ topic, text })
@@ -160,7 +160,7 @@ export class Watching {
     this.#polls.tell(topic)
   }
 
-  /** The first question has no `after`: its answer says where to go on. */
+  /** Long-polls for batches. A request without `after` returns immediately with the current cursor. */
   when({ topics, after, waitMs }: WatchRequest): Promise<CallAnswers['watch']> {
     for (const topic of topics) this.#want(topic)
     const from = this.#placeOf(after)
@@ -194,7 +194,7 @@ export class Watching {
     return { after: `${this.#parts.start()}-${at}`, batches }
   }
 
-  /** Undefined: it is no place here, as the client was at another node before. */
+  /** Parses a cursor. Returns undefined if it is missing or comes from another engine. */
   #placeOf(after: string | undefined): number | undefined {
     const [start, place] = after?.split('-') ?? []
     return start === this.#parts.start() && /^\d{1,15}$/.test(place ?? '') ? Number(place) : undefined

@@ -1,7 +1,7 @@
 /**
- * The event publisher tells others what happens in this node, on the topics of model/wire/events.ts to which somebody listens. The first event is
- * sent at the end of its turn; after that there are at most 20 batches a second on each topic. What does not fit into a batch is dropped
- * and counted, and costs nothing more: so a listener can't slow down a node that ends 100,000 runs a second.
+ * Publishes this node's events on the topics (model/wire/events.ts) that have subscribers. The first event is sent at
+ * the end of its turn. After that, each topic sends at most 20 batches per second. Events that do not fit are dropped
+ * and counted, so a subscriber cannot slow down a busy node.
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
@@ -26,25 +26,25 @@ import type { RecordedEvent } from './event-types.ts'
 
 interface EventPublisherParts {
   readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
-  /** The name of this node for others, and of this start of it. */
+  /** Returns the IDs of this node and of its current process. */
   readonly self: () => { readonly node: string; readonly start: string }
   readonly send: (topic: string, text: string) => void
-  /** The task, if it is in memory: its tags are told of, too. */
+  /** Returns the task if it is in memory, so that events can include its tags. */
   readonly taskOf: (id: string) => TaskRecord | undefined
-  /** Somebody listens for events of runs, or nobody does any more. */
+  /** Called after each subscription change, with whether run events have any subscriber. */
   readonly runsAreWatched: (areWatched: boolean) => void
-  /** The turn has to be ended. */
+  /** Asks the engine to run its end-of-turn processing, which calls `flush`. */
   readonly requestTurnEnd: () => void
 }
 
-/** Between two batches on one topic, ms. Less: more messages for all who listen. */
+/** The minimum interval between batches on one topic. */
 const BATCH_MS = 50
-/** What one batch may have: below the longest message of a topic. */
+/** These limits keep a batch below the maximum pub/sub message size. */
 const BATCH_EVENTS_MAX = 500
 const BATCH_BYTES_MAX = 48 * 1024
-/** Steps that one event names. */
+/** The maximum number of steps listed in a `wait` event. */
 const WAITS_MAX = 10
-/** Of an error's message. */
+/** Error names and messages are truncated to this many characters. */
 const TEXT_MAX = 300
 
 type Told = MeshEvent extends infer Event
@@ -53,10 +53,10 @@ type Told = MeshEvent extends infer Event
     : never
   : never
 
-/** What waits to be sent on one topic that somebody listens to. */
+/** The unsent events of one topic. */
 interface Batch {
   readonly topic: string
-  /** The number of the first event, and that of the next one. */
+  /** The sequence numbers of the batch's first event and of the next event. */
   first: number
   next: number
   readonly texts: string[]
@@ -67,28 +67,29 @@ interface Batch {
 
 export class EventPublisher {
   readonly #parts: EventPublisherParts
-  /** By topic, also those to which nobody listens any more: their numbers go on. */
+  /** The batch of each topic. Topics without subscribers stay here, so that their numbering continues. */
   readonly #batches = new Map<string, Batch>()
   readonly #heard = new Set<string>()
-  /** Those with a listener. Runs are found by the name of their handler. */
+  /** The batches of subscribed topics. `#handlerBatches` is keyed by handler name. */
   #ofAllRuns: Batch | undefined
   readonly #ofRuns = new Map<string, Batch>()
   #ofOthers: Batch | undefined
   #ofMembers: Batch | undefined
-  /** With something to send. */
+  /** The batches that have something to send. */
   readonly #open = new Set<Batch>()
 
   constructor(parts: EventPublisherParts) {
     this.#parts = parts
   }
 
-  /** Somebody listens to the topic, here or elsewhere, or nobody does any more. */
+  /** Sets whether a topic has any local or remote subscriber. */
   heard(topic: string, isHeard: boolean): void {
     if (isHeard === this.#heard.has(topic)) return
     if (isHeard) this.#heard.add(topic)
     else this.#heard.delete(topic)
     const batch = isHeard ? this.#batchOf(topic) : undefined
-    // While nobody was heard nothing was counted. For one who listens still, as after a cut, this is a gap.
+    // Events were not counted while there was no subscriber. Skip a number, so that a subscriber returning from a
+    // partition sees a gap.
     if (batch !== undefined && batch.texts.length === 0 && batch.next > 0) batch.first = ++batch.next
     if (topic === OTHERS) this.#ofOthers = batch
     else if (topic === MEMBERS) this.#ofMembers = batch
@@ -118,9 +119,12 @@ export class EventPublisher {
     return batch
   }
 
-  // --- events of runs: asked for each one
+  // --- run events (callers check `wants` first)
 
-  /** An event of this handler's runs is to be made. One that has no room counts as dropped. */
+  /**
+   * Whether the caller should build a run event for this handler. If the batches are full, the event is counted as
+   * dropped.
+   */
   wants(name: string): boolean {
     const all = this.#ofAllRuns
     const one = this.#ofRuns.size === 0 ? undefined : this.#ofRuns.get(name)
@@ -129,7 +133,7 @@ export class EventPublisher {
     return false
   }
 
-  /** An event of this handler's runs can't be told: it counts as dropped. */
+  /** Counts a run event of this handler as dropped. */
   lost(name: string): void {
     const one = this.#ofRuns.get(name)
     if (this.#ofAllRuns !== undefined) this.#drop(this.#ofAllRuns)
@@ -157,7 +161,7 @@ export class EventPublisher {
     })
   }
 
-  /** Returns what tells of the end, to be called once that is committed. */
+  /** Returns a function that publishes the run's outcome. Call it once the outcome is committed. */
   ended(record: TaskRecord, run: Run): () => void {
     const state = run.state as Extract<MeshEvent, { type: 'run' }>['state']
     const startedAt = run.startedAt === 0 ? null : run.startedAt
@@ -165,7 +169,10 @@ export class EventPublisher {
     return () => this.#tell(record, event)
   }
 
-  /** Returns what tells of the step, as above. An open one has failed, and is tried again. */
+  /**
+   * Returns a function that publishes the step's outcome once it is committed. An open step has failed and will be
+   * retried.
+   */
   step(record: TaskRecord, run: Run, entry: ShownStep): () => void {
     const { kind, state, at, body } = entry
     const ms = durationOf(entry)
@@ -183,7 +190,7 @@ export class EventPublisher {
     return () => this.#tell(record, event)
   }
 
-  /** The same for a run that begins to wait. */
+  /** Returns a function that publishes the run's suspension once it is committed. */
   waits(record: TaskRecord, run: Run): () => void {
     const steps: string[] = []
     for (const entry of run.steps?.values() ?? [])
@@ -203,7 +210,7 @@ export class EventPublisher {
     if (one !== undefined) this.#add(one, text)
   }
 
-  // --- all others
+  // --- other events
 
   read(event: RecordedEvent): void {
     if (event.type === 'member') {
@@ -259,7 +266,7 @@ export class EventPublisher {
     batch.bytes += Buffer.byteLength(text)
   }
 
-  /** Its number is missing where the next batch begins. */
+  /** Skips a sequence number, so that subscribers see the gap in the next batch. */
   #drop(batch: Batch): void {
     this.#opened(batch)
     batch.next++
@@ -271,7 +278,7 @@ export class EventPublisher {
     this.#parts.requestTurnEnd()
   }
 
-  /** The end of a turn. */
+  /** Sends or schedules the pending batches. Call this at the end of a turn. */
   flush(): void {
     if (this.#open.size === 0) return
     const { clock } = this.#parts
@@ -297,7 +304,7 @@ export class EventPublisher {
     batch.texts.length = 0
     batch.bytes = 0
     if (batch.first === next) return
-    // What was dropped is told of by the number of the next batch, which may have no event.
+    // Events were dropped. Send another batch, even an empty one, because its first number reveals the gap.
     batch.first = next
     this.#opened(batch)
   }
@@ -334,13 +341,13 @@ function finite(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 
-/** The error of a run that has one. */
+/** Returns the run's error, if it has one. */
 function errorOf({ state, body }: Run): { error?: EventError } {
   if (body.length === 0 || state === 'completed') return {}
   return shortError(JSON.parse(utf8Of(body)) as RunView['error'])
 }
 
-/** Without what may be long. */
+/** Reduces an error to its code and its truncated name and message. */
 function shortError(error: RunView['error']): { error?: EventError } {
   if (error === undefined) return {}
   const { name, message, code } = error

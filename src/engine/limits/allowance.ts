@@ -1,11 +1,12 @@
 /**
- * What this node may start under one limit: permits that it holds, and starts that were granted. A permit that is free is used for the next
- * run without a question; the keeper asks it back when another node needs it, and otherwise it is given back after a while.
+ * This node's share of one limit: its concurrency permits and its granted starts. A free permit is reused for the next
+ * run without a request. It is returned when the coordinator recalls it, or after it has been idle for a while.
  *
- * A start counts from when the handler begins, which may be long after its run was handed out. Until then it is pending, and the keeper
- * grants it to nobody else.
+ * A start counts towards the rate when the handler is called, which can be long after dispatch. Until then the start is
+ * pending, and the coordinator does not grant it to another node.
  *
- * Invariant: no run starts by a permit after the lease, which counts from when this node asked: the keeper counts it from when it heard that.
+ * Invariant: no run starts on an expired lease. This node measures the lease from when it sent its request, so the
+ * lease expires here before it expires at the coordinator.
  */
 
 import type { Bound, Rate } from '../../model/task/limits.ts'
@@ -13,34 +14,37 @@ import type { LimitKey, PermitAsk, PermitGrant } from '../../model/wire/limits.t
 import { LEASE_MS } from './permit-keeper.ts'
 import { RateWindow } from './rate-window.ts'
 
-/** A free permit is kept for so long for the next run, ms. More: fewer messages where runs come singly. */
+/** How long an idle permit is kept for the next run. A longer time saves messages when runs arrive one by one. */
 const KEEP_MS = 500
-/** A granted start is used within this time, ms, or given back. */
+/** A granted start is returned if it is not used within this time. */
 const START_MS = 100
-/** Permits and starts that are asked for at once. More: fewer messages for quick handlers, and coarser turns between nodes. */
+/**
+ * The maximum number of permits or starts in one request. A higher value saves messages, but shares the limit less
+ * evenly.
+ */
 const ASKED_MAX = 64
-/** Of a rate with a shorter period each start is told at once, ms. */
+/** If the rate's period is shorter than this, each start is reported immediately. */
 const SHORT_MS = 1000
-/** A question without an effect is repeated after this time, ms. */
+/** An unsatisfied request is repeated after this time. */
 const AGAIN_MS = 5000
 
-/** `permit`: too many runs go on. `start`: too many have begun within the period. */
+/** What blocks a run: `permit` is the concurrency limit, and `start` is the rate limit. */
 export type Lack = 'permit' | 'start'
 
 export class Allowance {
   readonly key: LimitKey
   #bound: Bound
-  /** The latest that was stated: starts count on for its period, as while the only worker is started again. */
+  /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
   #rate: Rate | undefined
-  /** The node that grants; undefined: none was asked. */
+  /** The node that received the last request. Undefined before the first request and after a lost connection. */
   keeper: string | undefined
-  /** Permits that all nodes hold, by the latest grant. */
+  /** The number of permits held by all nodes, according to the latest grant. */
   taken = 0
-  /** Why nothing is granted. */
+  /** The reason why nothing is being granted, if there is one. */
   why: string | undefined
-  /** What runs wait for. */
+  /** The kind of limit that queued runs are waiting for, if any. */
   lacking: Lack | undefined
-  /** There is something to tell the keeper. */
+  /** True if a report must be sent to the coordinator. */
   isDue = false
   #used = 0
   #quota = 0
@@ -48,20 +52,20 @@ export class Allowance {
   #usedAt = 0
   #starts = 0
   #startsUntil = 0
-  /** Starts of runs that are on their way to their handlers. */
+  /** The number of dispatched runs whose handlers have not started. */
   #handedOut = 0
   #back = 0
   #wants = 0
   #startsWanted = 0
   #seen = 0
   #askedAt = Number.NEGATIVE_INFINITY
-  /** Starts here within the latest period: a new keeper has to know. */
+  /** This node's starts within the last period, for reporting to a new coordinator. */
   readonly #recent = new RateWindow()
-  /** Those that the keeper has not heard of, by their instants. */
+  /** The starts that have not been reported to the coordinator. */
   #unsaid: Array<[at: number, count: number]> = []
   readonly #life: number
 
-  /** `life`: names this process among all that the node has had. */
+  /** `incarnation` distinguishes this process from the node's earlier processes. */
   constructor(key: LimitKey, bound: Bound, life: number) {
     this.key = key
     this.#bound = bound
@@ -90,7 +94,7 @@ export class Allowance {
     return this.bound.rate !== undefined && (this.#starts <= 0 || now >= this.#startsUntil)
   }
 
-  /** So many runs wait for it. */
+  /** Records that `count` runs are waiting for a permit or a start. */
   want(lack: Lack, count: number): void {
     this.lacking = lack
     const wanted = Math.min(count, ASKED_MAX)
@@ -104,7 +108,7 @@ export class Allowance {
     this.isDue = true
   }
 
-  /** A run is handed out. True: `begin` or `giveBack` has to follow. */
+  /** Takes a permit for a dispatched run. If this returns true, the caller must later call `begin` or `returnStart`. */
   take(now: number): boolean {
     this.#used++
     this.#usedAt = now
@@ -114,14 +118,14 @@ export class Allowance {
     return true
   }
 
-  /** A run goes on that was handed out by the engine before this one, which has counted its start. */
+  /** Takes a permit for an attempt that a previous engine dispatched. That engine has counted its start. */
   takeRunning(now: number): void {
     this.#used++
     this.#usedAt = now
     this.isDue = true
   }
 
-  /** Its handler begins. */
+  /** Counts a handler's start towards the rate. */
   begin(now: number): void {
     const rate = this.#rate
     this.#handedOut--
@@ -130,26 +134,26 @@ export class Allowance {
     const last = this.#unsaid.at(-1)
     if (last?.[0] === now) last[1]++
     else this.#unsaid.push([now, 1])
-    // Otherwise the keeper hears it with the next look, before the start is over.
+    // With a longer period, the next heartbeat reports the start before it expires.
     if (rate.periodMs < SHORT_MS) this.isDue = true
   }
 
-  /** Its handler does not begin: another run may use the start. */
+  /** Makes a start available again, because its handler was never called. */
   giveBack(now: number): void {
     this.#handedOut--
     this.#starts = Math.max(0, this.#starts) + 1
     this.#startsUntil = Math.max(this.#startsUntil, now + START_MS)
   }
 
-  /** A run has ended. */
+  /** Releases the permit of a run that has ended. */
   give(now: number): void {
     this.#used--
     this.#usedAt = now
-    // The keeper waits for it.
+    // The permit exceeded the quota, so the coordinator is waiting for its release.
     if (this.#used >= this.#quota) this.isDue = true
   }
 
-  /** The keeper has spoken. */
+  /** Applies a grant from the coordinator. */
   granted(grant: PermitGrant, now: number): void {
     const { n, quota, starts, at, taken, why } = grant
     const more = quota - this.#quota
@@ -157,7 +161,7 @@ export class Allowance {
     if (more > 0) this.#wants = Math.max(0, this.#wants - more)
     this.#seen = n
     this.#quota = quota
-    // It counts on this node's word that the permits are free, also if they come when nothing is needed any more.
+    // Confirm a reduced or unneeded quota, because the coordinator frees permits only after a report.
     if (more < 0 || quota > this.#held) this.isDue = true
     this.#leaseUntil = Math.max(this.#leaseUntil, at + LEASE_MS)
     this.taken = taken
@@ -168,7 +172,10 @@ export class Allowance {
     this.#startsWanted = Math.max(0, this.#startsWanted - starts)
   }
 
-  /** Time has passed. `over`: nothing is left of it. `quiet`: its starts count still, and nothing else is to come. */
+  /**
+   * Returns idle permits and expired starts. The result is `over` if the allowance can be deleted, and `quiet` if it
+   * only remembers recent starts.
+   */
   look(now: number): 'busy' | 'quiet' | 'over' {
     if (this.#quota > this.#used && this.lacking === undefined && now >= this.#usedAt + KEEP_MS) {
       this.#quota = this.#used
@@ -192,11 +199,11 @@ export class Allowance {
     return rate !== undefined && this.#recent.count(now, rate) > 0 ? 'quiet' : 'over'
   }
 
-  /** What to say to the keeper, which may be a new one. */
+  /** Builds the next request. A new coordinator also receives all recent starts. */
   ask(keeper: string, now: number): PermitAsk {
-    // Others may have got what it had not used when the lease was over.
+    // After the lease expires, the unused permits may have been granted to other nodes.
     if (now >= this.#leaseUntil) this.#quota = Math.min(this.#quota, this.#used)
-    // A permit that came too late was no longer wanted, and is now.
+    // Request again if runs are still blocked. An earlier grant may have expired before it was used.
     if (this.lacking === 'permit' && this.#quota <= this.#used) this.#wants = Math.max(1, this.#wants)
     if (this.lacking === 'start' && this.#starts <= 0) this.#startsWanted = Math.max(1, this.#startsWanted)
     const isNew = this.keeper !== keeper
@@ -213,7 +220,7 @@ export class Allowance {
       held: this.#held,
       wants: this.#wants,
       starts: this.#startsWanted,
-      // What another keeper has counted is no matter of this one.
+      // Starts granted by a previous coordinator are not returned to the new one.
       back: isNew ? 0 : this.#back,
       ...(rate === undefined
         ? {}
@@ -229,7 +236,7 @@ export class Allowance {
     return ask
   }
 
-  /** The connection to its keeper is lost, and what was said over it may be. */
+  /** Called when the connection to the coordinator is lost. The next request carries the full state. */
   forgetKeeper(): void {
     this.keeper = undefined
     this.isDue = true

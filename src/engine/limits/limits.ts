@@ -1,9 +1,10 @@
 /**
- * Limits of handlers, for the whole mesh. Before a run of a limited handler gets a worker, it takes a permit of each limit that holds for it
- * (allowance.ts); these come from the keeper of the limit, which may be another node (permit-keeper.ts). The run gives them back once its
- * worker is free of it. A handler without a limit costs one look into an empty map for each turn.
+ * Enforces mesh-wide concurrency and rate limits. Before a run is dispatched, it takes a permit from this node's share
+ * of each applicable limit (allowance.ts). The shares come from the limit's coordinator, which may be another node
+ * (permit-keeper.ts). The permits are released when the run leaves its worker. Without limits, the cost is one check of
+ * an empty map per turn.
  *
- * The dispatcher asks before it takes a run out of the queue, so runs that wait for a permit stay there, and are counted there.
+ * The dispatcher checks the limits before it dequeues a run, so runs that wait for a permit stay in the queue.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -23,20 +24,23 @@ import { Allowance, type Lack } from './allowance.ts'
 import { CoordinatorClaims } from './coordinator-claims.ts'
 import { ANSWERED_MS, keyText, PermitKeeper } from './permit-keeper.ts'
 
-/** The other nodes, as limits need them. */
+/** The view of the mesh that limits need. */
 export interface LimitsMesh {
   readonly self: string
-  /** The range of the key of a limit, whose owner keeps it. */
+  /** Returns the range of a limit's key. The range's owner coordinates the limit. */
   rangeOf(text: string): number
   ownerOf(range: number): string | undefined
   /** All nodes of the mesh, this one included. */
   nodes(): ReadonlyArray<{
     readonly node: string
     readonly isLive: boolean
-    /** Another one after each start of its process. */
+    /** An ID that changes whenever the node's process restarts. */
     readonly start?: string
   }>
-  /** When a node came back last that had not ended meanwhile, monotonic ms: another keeper may have lent it permits. */
+  /**
+   * When a node last reconnected without having restarted, in monotonic ms. It may hold permits from another
+   * coordinator.
+   */
   readonly reunitedAt: number
   /** Sends a request to a node. `done` is called once, with undefined if the request failed. */
   say(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
@@ -44,27 +48,27 @@ export interface LimitsMesh {
 
 interface LimitsParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => LimitsMesh | undefined
-  /** Runs of the handler may start again; with a tenant, only of this one. */
+  /** Called when the handler's runs may start again. If `tenant` is set, this applies only to that tenant. */
   readonly ready: (handler: string, tenant: string | undefined) => void
-  /** Runs of the handler may go on for which no node holds a permit. */
+  /** Whether the handler may have running attempts for which no node holds a permit. */
   readonly isUncounted?: (handler: string) => boolean
   readonly requestTurnEnd: () => void
 }
 
-/** `all`: no run of the handler may start now. `tenant`: none of this tenant. */
+/** The result of a limit check. `all` blocks every run of the handler, and `tenant` blocks only that tenant's runs. */
 export type Admission = 'yes' | 'all' | 'tenant'
 
-/** Held by a run for as long as it takes room at a worker. */
+/** A run holds its permit for as long as it occupies a worker. */
 export class Permit {
   readonly #allowances: readonly Allowance[]
-  /** Those with a rate, until it is known whether the handler begins. */
+  /** The rate-limited allowances that are waiting to learn whether the handler starts. */
   #rated: readonly Allowance[]
   readonly #now: () => number
   readonly #changed: (allowance: Allowance) => void
 
-  /** `isRunning`: the handler has begun, under an earlier engine. */
+  /** `isRunning` means that the handler already started under a previous engine. */
   constructor(
     allowances: readonly Allowance[],
     now: () => number,
@@ -78,12 +82,12 @@ export class Permit {
     this.#changed = changed
   }
 
-  /** It has to be told when the handler begins. */
+  /** True if `begin` must be called when the handler starts. */
   get awaitsStart(): boolean {
     return this.#rated.length > 0
   }
 
-  /** The handler of the run has begun. */
+  /** Counts the handler's start towards the rate limits. */
   begin(): void {
     const rated = this.#rated
     this.#rated = []
@@ -93,7 +97,7 @@ export class Permit {
     }
   }
 
-  /** The run is over, or does not come. `hasBegun`: its handler may have been entered. */
+  /** Releases the permit. Pass `hasBegun: false` only if the handler certainly never started. */
   give(hasBegun = true): void {
     if (hasBegun) this.begin()
     else for (const allowance of this.#rated) allowance.giveBack(this.#now())
@@ -107,9 +111,9 @@ export class Permit {
 
 const ALONE = ''
 const LACKS: readonly Lack[] = ['permit', 'start']
-/** Between two looks at all that is held, ms. Less: more messages. It must be well below the lease. */
+/** The interval for renewing leases and releasing unused permits. It must be well below the lease duration. */
 const LOOK_MS = 300
-/** The same while nothing is held or wanted. */
+/** The maintenance interval while no permits are held or requested. */
 const QUIET_MS = 10_000
 
 export class Limits {
@@ -120,15 +124,15 @@ export class Limits {
   readonly #due = new Set<Allowance>()
   readonly #keeper: PermitKeeper
   readonly #claims = new CoordinatorClaims()
-  /** By node: when the latest claim that the node has answered was sent, in monotonic ms. */
+  /** For each node, when the latest claim that it responded to was sent, in monotonic ms. */
   readonly #answeredAt = new Map<string, number>()
-  /** By range: since when this node owns it. */
+  /** When this node became the owner of each range. */
   readonly #ownedSince = new Map<number, number>()
-  /** By node. */
+  /** The last known start ID of each node, for detecting restarts. */
   readonly #starts = new Map<string, string>()
-  /** By node: the process that was heard last. */
+  /** The incarnation in each node's latest message. */
   readonly #lives = new Map<string, number>()
-  /** Nodes whose process has not been told of the starts that are known here. */
+  /** New processes that have not yet been sent the recent starts. */
   readonly #newcomers = new Set<string>()
   #admitted: Allowance[] = []
   #saidAt = Number.NEGATIVE_INFINITY
@@ -157,7 +161,7 @@ export class Limits {
 
   // --- for the dispatcher
 
-  /** The strictest limit that a live worker states; undefined: none does. */
+  /** Sets the strictest limit that any live worker declares for the handler, or clears it. */
   state(handler: string, limit: HandlerLimit | undefined): void {
     const before = this.#stated.get(handler)
     if (before === limit || JSON.stringify(before) === JSON.stringify(limit)) return
@@ -176,7 +180,10 @@ export class Limits {
     return this.#stated.size > 0 && this.#stated.has(handler)
   }
 
-  /** Asks for a run of a limited handler, of which so many wait. After `yes` it has to start, with the permit that take() returns. */
+  /**
+   * Checks whether a run may start. `waiting` is the number of queued runs. After `yes`, the caller must call `take`
+   * and dispatch the run.
+   */
   admit(handler: string, tenant: string, waiting: number): Admission {
     const limit = this.#stated.get(handler)
     if (limit === undefined) return 'yes'
@@ -196,17 +203,17 @@ export class Limits {
 
   #allowancesOf(handler: string, tenant: string, limit: HandlerLimit): Allowance[] {
     const allowances: Allowance[] = []
-    // In one order for all: else two nodes could each have what the other one waits for.
+    // Always acquire in the same order. Otherwise two nodes could deadlock.
     if (needsPermits(limit.tenant)) allowances.push(this.#allowanceOf({ handler, tenant }, limit.tenant))
     if (needsPermits(limit.all)) allowances.push(this.#allowanceOf({ handler }, limit.all))
     return allowances
   }
 
-  /** The permit of a run that goes on, whether or not one is free. */
+  /** Returns a permit for an attempt that is already running, even if that exceeds the limit. */
   takeRunning(handler: string, tenant: string): Permit {
     const limit = this.#stated.get(handler) ?? {}
     const allowances = this.#allowancesOf(handler, tenant, limit)
-    // The keeper has to hear of it now: nothing else may bring these to a look.
+    // Report to the coordinator now, because nothing else may trigger a report.
     for (const allowance of allowances) this.#due.add(allowance)
     this.#setLook(this.#now + LOOK_MS)
     return new Permit(
@@ -226,7 +233,10 @@ export class Limits {
     )
   }
 
-  /** Why no further task of the handler that is due at once is taken; undefined: it is. `waitingOf` as for views(). */
+  /**
+   * Returns a QUEUE_FULL error if the `waiting` limit rejects another immediately due task. `waitingOf` counts the
+   * queued runs.
+   */
   refusalOf(
     handler: string,
     tenant: string | undefined,
@@ -252,7 +262,7 @@ export class Limits {
     this.#setTimer()
   }
 
-  /** The end of a turn: says what has changed. */
+  /** Sends the pending requests, grants and heartbeats. Call this at the end of a turn. */
   flush(): void {
     if (this.#isStopped) return
     if (this.#allowances.size === 0 && this.#keeper.isIdle && this.#newcomers.size === 0) return
@@ -277,7 +287,7 @@ export class Limits {
       else messages.grant(node, grant)
     const hasNews = this.#keeper.hasNews && this.#others.length > 0
     if ((this.#keeper.isActive || hasNews) && now >= this.#saidAt + LOOK_MS) {
-      // Most of them have to answer while this node grants.
+      // Send a heartbeat to all nodes, because granting requires recent responses from a majority.
       this.#saidAt = now
       const copies = hasNews ? this.#keeper.takeCopies() : []
       for (const { node } of this.#others) {
@@ -293,7 +303,7 @@ export class Limits {
     this.#setTimer()
   }
 
-  /** Another node has said something. */
+  /** Handles a `permits` message from another node. */
   hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): PermitsResponse {
     if (copies.length > 0) this.#keeper.learn(copies)
     if (life !== undefined && this.#lives.get(from) !== life) {
@@ -326,14 +336,14 @@ export class Limits {
     this.#timer?.cancel()
   }
 
-  /** When runs that wait for a permit may go on, ms from now; Infinity: none wait. */
+  /** The time in ms until blocked runs might be able to start, or Infinity if no run is blocked. */
   get waitMs(): number {
     let isWaiting = false
     for (const { lacking } of this.#allowances.values()) if (lacking !== undefined) isWaiting = true
     return isWaiting ? Math.min(this.#lookAt, this.#keeper.nextAt) - this.#now : Number.POSITIVE_INFINITY
   }
 
-  /** Why runs of the handler, or of the tenant, can't start now, for people; undefined: no limit holds them. */
+  /** Returns a human-readable reason why a limit blocks the handler or tenant, or undefined if none does. */
   waitsFor(handler: string, tenant: string | undefined): string | undefined {
     const limit = this.#stated.get(handler)
     if (limit === undefined) return undefined
@@ -351,7 +361,7 @@ export class Limits {
     return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
   }
 
-  /** The limits that hold, in the order of their handlers. `waitingOf`: runs of the handler, or of a tenant of it, that are due. */
+  /** Returns the active limits, sorted by handler. `waitingOf` counts the queued runs of a handler or tenant. */
   views(waitingOf: (handler: string, tenant?: string) => number): LimitView[] {
     const views: LimitView[] = []
     for (const [name, { all, tenant }] of [...this.#stated].sort(([a], [b]) => (a < b ? -1 : 1))) {
@@ -373,7 +383,7 @@ export class Limits {
     return views
   }
 
-  // --- what this node holds
+  // --- this node's permits
 
   get #now(): number {
     return this.#parts.clock.monotonic() + this.#skippedMs
@@ -396,19 +406,19 @@ export class Limits {
   #granted(node: string, grant: PermitGrant): void {
     let allowance = this.#allowances.get(keyText(grant))
     if (allowance === undefined && grant.quota + grant.starts > 0) {
-      // It crossed the word that nothing is needed any more, which has to be said again.
+      // The grant crossed this node's release message, so the release must be sent again.
       const { handler, tenant } = grant
       allowance = this.#allowanceOf({ handler, ...(tenant === undefined ? {} : { tenant }) }, {})
       allowance.keeper = node
       allowance.isDue = true
     }
-    // It may be of a former keeper.
+    // Ignore a grant from a former coordinator.
     if (allowance?.keeper !== node) return
     allowance.granted(grant, this.#now)
     this.#look(allowance)
   }
 
-  /** Something has changed: runs that wait may go on, and the keeper may have to know. */
+  /** Wakes blocked runs and queues a report to the coordinator, as needed after an allowance has changed. */
   #look(allowance: Allowance): void {
     const { lacking, key } = allowance
     if (allowance.isDue) this.#due.add(allowance)
@@ -492,7 +502,7 @@ export class Limits {
     })
   }
 
-  /** A node that is back under its name within the time of a lease may never have seemed to be away. */
+  /** Detects restarts from the start IDs. A node that restarts quickly may never appear unreachable. */
   #lookAtStarts(): void {
     for (const { node, start } of this.#parts.mesh()?.nodes() ?? []) {
       const before = this.#starts.get(node)
@@ -504,7 +514,7 @@ export class Limits {
     }
   }
 
-  /** What was said to it may not have come. */
+  /** Makes the allowances resend their full state to this coordinator, because messages may have been lost. */
   #lost(node: string): void {
     for (const allowance of this.#allowances.values()) {
       if (allowance.keeper !== node) continue
@@ -514,7 +524,7 @@ export class Limits {
     this.#setTimer()
   }
 
-  // --- time
+  // --- timers
 
   #setLook(at: number): void {
     if (at < this.#lookAt) this.#lookAt = at
@@ -535,14 +545,14 @@ export class Limits {
   }
 }
 
-/** What a turn has for one node. */
+/** The requests and grants for one node in one turn. */
 interface Message {
   readonly asks: PermitAsk[]
   readonly grants: PermitGrant[]
   copies?: readonly StartsCopy[]
 }
 
-/** What a turn has for each node. */
+/** Collects a turn's outgoing messages by node. */
 class Messages {
   readonly #from: string
   readonly #life: number

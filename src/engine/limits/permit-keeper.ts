@@ -1,35 +1,45 @@
 /**
- * The keeper of limits: each limit has one, the node that owns the range of its key. It grants permits by pools (permit-pool.ts).
+ * Coordinates the limits whose keys are in ranges that this node owns. Each limit has a pool of permits
+ * (permit-pool.ts).
  *
- * Invariant: two keepers never grant permits of one limit at a time, also where the mesh is cut. So a keeper grants only
- * - while most of the nodes have answered it within ANSWERED_MS, and
- * - once it has owned the range for so long that an earlier keeper has lost that, and its leases are over. Meanwhile it hears from all nodes
- *   what they hold. The same after a cut has healed: the keeper may have owned the range on one side, and another on the other.
- * Of a mesh of two both go on alone: then either side has the whole limit.
+ * Invariant: two coordinators never grant permits for one limit at the same time, even during a partition. A
+ * coordinator therefore grants only if both conditions hold:
  *
- * Starts count for the period of the rate, which may be longer than their node lives, or the keeper. So the keeper tells them to all nodes, and
- * whoever is the next begins with that copy.
+ * - A majority of nodes has responded within MAJORITY_WINDOW_MS.
+ * - It has owned the range long enough for a previous coordinator's majority and leases to expire. Meanwhile, the nodes
+ *   report what they hold. The wait repeats after a partition, because each side may have had an owner.
+ *
+ * A mesh of two is exempt. During a partition, each node grants the full limit.
+ *
+ * A rate's period can outlast a node or the coordinator. The coordinator therefore shares the recent starts with all
+ * nodes, and its successor continues from that copy.
  */
 
 import type { LimitKey, PermitAsk, StartsCopy } from '../../model/wire/limits.ts'
 import { PermitPool, type Told } from './permit-pool.ts'
 
-/** How long a node may start runs by a permit without hearing from its keeper, ms. Less: more messages, and more waits where a node is slow. More: a limit waits longer when its keeper has died. */
+/**
+ * How long a node may use its permits without a response from the coordinator. A shorter lease needs more messages and
+ * stalls slow nodes. A longer lease delays failover.
+ */
 export const LEASE_MS = 2000
 export const ANSWERED_MS = 1000
 
-/** Between two looks for copies whose period is over, ms. */
+/** The interval between sweeps for expired copies of starts. */
 const SWEEP_MS = 10_000
-/** Between two looks whether all runs are counted again, ms. */
+/** The polling interval while a handler may have running attempts without permits. */
 const UNCOUNTED_MS = 100
 
 interface KeeperParts {
   readonly now: () => number
-  /** Since when this node owns the range of the limit, and no other did, monotonic ms; undefined: it does not. */
+  /**
+   * Returns since when this node has been the only owner of the limit's range (monotonic ms), or undefined if it is not
+   * the owner.
+   */
   readonly ownedSince: (key: LimitKey) => number | undefined
-  /** Nobody else could hold permits. */
+  /** Whether this is the only node, so that no other node can hold permits. */
   readonly isAlone: () => boolean
-  /** Why too few nodes answer; undefined: enough do. */
+  /** Returns an explanation if this node lacks a majority, and undefined otherwise. */
   readonly refusal: () => string | undefined
   readonly isLive: (node: string) => boolean
   readonly isUncounted: (handler: string) => boolean
@@ -42,15 +52,15 @@ export function keyText({ handler, tenant }: LimitKey): string {
 export class PermitKeeper {
   readonly #parts: KeeperParts
   readonly #pools = new Map<string, PermitPool>()
-  /** Pools to look at, as somebody has said something. */
+  /** The pools that the next `flush` must rebalance. */
   readonly #due = new Set<PermitPool>()
-  /** Starts that other keepers have told, or this one, by the key of the limit. */
+  /** The recent starts that any coordinator has shared, by limit key. */
   readonly #copies = new Map<string, { readonly copy: StartsCopy; readonly at: number }>()
   #sweptAt = Number.NEGATIVE_INFINITY
-  /** Pools with starts that the other nodes have not been told. */
+  /** The pools with starts that have not been shared with the other nodes. */
   readonly #news = new Set<PermitPool>()
   #number = 0
-  /** When a pool has something to give out again, monotonic ms. */
+  /** The time of the next scheduled rebalance, in monotonic ms. */
   #nextAt = Number.POSITIVE_INFINITY
 
   constructor(parts: KeeperParts) {
@@ -61,7 +71,7 @@ export class PermitKeeper {
     return this.#pools.size === 0
   }
 
-  /** A node holds permits, or wants some. */
+  /** True while any node holds or requests permits. */
   isActive = false
 
   get nextAt(): number {
@@ -80,19 +90,19 @@ export class PermitKeeper {
       if (known !== undefined) pool.learn(agedCopy(known.copy, now - known.at), now)
     }
     pool.hear(node, ask, this.#parts.now())
-    // A node that was started again must not inherit the permits of runs that go on without it.
+    // A restarted node must not reuse the permits of attempts that are still running in a separate worker.
     if (this.#parts.isUncounted(ask.handler)) pool.holdTo(node, ask.held)
     this.#lookForNews(pool)
     this.#due.add(pool)
     this.isActive = true
   }
 
-  /** Other nodes answer again, or a permit is free that was not: all is given out anew. */
+  /** Makes the next `flush` rebalance every pool, for example after the majority is restored. */
   lookAtAll(): void {
     for (const pool of this.#pools.values()) this.#due.add(pool)
   }
 
-  /** These limits have another keeper now, or had one until now: what is known here of them is old. */
+  /** Discards the pools whose ranges changed owner, because their state is stale. */
   drop(isMoved: (key: LimitKey) => boolean): void {
     for (const pool of this.#pools.values()) if (isMoved(pool.key)) this.#forget(pool)
   }
@@ -103,12 +113,11 @@ export class PermitKeeper {
     this.#news.delete(pool)
   }
 
-  /** There are starts that the other nodes have not been told. */
   get hasNews(): boolean {
     return this.#news.size > 0
   }
 
-  /** What is new of the starts that this node counts. */
+  /** Returns the starts of the pools that have changed since the last call. */
   takeCopies(): StartsCopy[] {
     const now = this.#parts.now()
     const copies = [...this.#news].flatMap(pool => pool.copy(now) ?? [])
@@ -117,12 +126,15 @@ export class PermitKeeper {
     return copies
   }
 
-  /** A shorter period is over before another node would count. */
+  /**
+   * Queues a pool's new starts for sharing. Short periods are skipped, because they end before a new coordinator could
+   * grant.
+   */
   #lookForNews(pool: PermitPool): void {
     if (pool.hasNews && pool.periodMs > LEASE_MS + ANSWERED_MS) this.#news.add(pool)
   }
 
-  /** All that is known here, for a node that is new. */
+  /** Returns all shared starts, for a new process. */
   allCopies(): StartsCopy[] {
     const now = this.#parts.now()
     this.#forgetOld(now)
@@ -137,7 +149,7 @@ export class PermitKeeper {
       this.#pools.get(text)?.learn(copy, now)
       const known = this.#copies.get(text)
       const before = known === undefined ? [] : agedCopy(known.copy, now - known.at).starts
-      // A new keeper may know less of a process that has died.
+      // Keep the higher count, because a new coordinator may know less about a dead process.
       const starts = new Map(before)
       for (const [process, ages] of copy.starts)
         if (countOf(ages) >= countOf(starts.get(process) ?? [])) starts.set(process, ages)
@@ -150,12 +162,12 @@ export class PermitKeeper {
     for (const [text, { copy, at }] of this.#copies) if (now >= at + copy.periodMs) this.#copies.delete(text)
   }
 
-  /** The node has been started again: its permits are free once their lease is over. */
+  /** Marks a node as restarted, so that its permits expire with their lease. */
   ended(node: string): void {
     for (const pool of this.#pools.values()) pool.ended(node)
   }
 
-  /** Forgets nodes that are gone, and limits that nobody uses. */
+  /** Removes expired holders and unused pools. */
   sweep(): void {
     const { now, isLive } = this.#parts
     this.isActive = false
@@ -167,7 +179,7 @@ export class PermitKeeper {
     }
   }
 
-  /** Gives out what can be given, and returns what there is to tell. */
+  /** Rebalances the changed pools, and returns the grants to send. */
   flush(): Told[] {
     const now = this.#parts.now()
     if (now >= this.#nextAt) this.lookAtAll()
@@ -182,11 +194,11 @@ export class PermitKeeper {
       const notYet = refusal === undefined ? this.#notYet(pool.key, now) : undefined
       if (refusal === undefined && notYet === undefined)
         this.#nextAt = Math.min(this.#nextAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
-      // Who may not be the keeper lets no lease go on. A new keeper does, with what earlier ones have granted.
+      // Without ownership and a majority, leases are not renewed. During a takeover pause, existing leases are renewed.
       for (const { node, grant } of pool.tell(refusal ?? notYet))
         told.push({ node, grant: refusal === undefined ? grant : { ...grant, at: -LEASE_MS } })
       if (pool.isIdle(now)) this.#forget(pool)
-      // Its news stay: this node may be about to own the range, and is not told of these starts again.
+      // Keep the pool's unshared starts. This node may be about to own the range, and they will not be reported again.
       else if (!isOwn) this.#pools.delete(keyText(pool.key))
     }
     this.#due.clear()
@@ -207,7 +219,7 @@ export class PermitKeeper {
   }
 }
 
-/** As of so long afterwards. */
+/** Returns the copy as of `agoMs` later, without the starts that have expired. */
 function agedCopy(copy: StartsCopy, agoMs: number): StartsCopy {
   const starts = copy.starts.map(([process, ages]) => {
     const aged = ages.map(([age, count]) => [age + agoMs, count] as const)

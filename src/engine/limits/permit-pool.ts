@@ -1,14 +1,15 @@
 /**
- * The permits of one limit, at its keeper: how many each node holds, and who gets the next.
+ * The coordinator's state for one limit. It tracks each node's concurrency permits and rate-limited starts, and
+ * distributes the free ones.
  *
- * Invariant: the permits that all nodes may believe to hold are never more than the limit. So a permit that is asked back counts until its
- * holder says that it has let go, and a grant counts from when it is sent.
+ * Invariant: the permits that nodes might be using never exceed the limit. A grant therefore counts from the moment it
+ * is sent, and a recalled permit counts until its holder confirms the release.
  *
- * The same holds for the rate: starts that were granted, and handlers that have begun within the latest period, are together never more than
- * it allows. So however late a handler begins, no stretch of that length has more.
+ * Likewise, unused granted starts plus the starts within the last period never exceed the rate. The rate then holds in
+ * every time window, however late a handler starts.
  *
- * Nodes that want more get them one by one, the one with the fewest first. Where there are fewer permits than nodes that want one, each keeps
- * its own for a turn.
+ * Free permits go one at a time to the waiting node with the fewest. If there are too few permits, nodes take them in
+ * time slices.
  */
 
 import { type Bound, type Rate, stricterBound } from '../../model/task/limits.ts'
@@ -18,33 +19,36 @@ import { RateWindow } from './rate-window.ts'
 interface Holder {
   readonly node: string
   bound: Bound
-  /** The most that it may hold, by all that it was told and has said. */
+  /** An upper bound on the permits that the node may be using, given all grants and reports. */
   granted: number
-  /** What it was told last. */
+  /** The quota most recently assigned to the node. */
   quota: number
-  /** Grants that it may not have seen, oldest first. */
+  /** The grants that the node has not acknowledged, oldest first. */
   unseen: Array<{ readonly n: number; readonly quota: number; readonly starts: number }>
   wants: number
   startsWanted: number
-  /** Granted since it was told last. */
+  /** The starts allocated to the node since the last grant was sent. */
   starts: number
-  /** Starts that it had and whose handlers had not begun, as it said last; undefined: its version does not tell, and a start counts when it is granted. */
+  /**
+   * The unused starts that the node last reported. Undefined for older versions, whose starts count when they are
+   * granted.
+   */
   pending: number | undefined
   life: number | undefined
   heardAt: number
-  /** `at` of its latest ask. */
+  /** The `at` of the node's latest request. */
   at: number
   servedAt: number
   startsServedAt: number
-  /** There is something to tell it. */
+  /** True if a grant must be sent to the node. */
   isDue: boolean
-  /** Its process has ended: what lives under its name knows nothing of this. */
+  /** True if the node has restarted, so its current process does not hold these permits. */
   hasEnded: boolean
 }
 
-/** How long a node keeps a permit that another one waits for, if neither has more than one over the other, ms. */
+/** How long a node keeps a contested permit when the quotas differ by only one. */
 const TURN_MS = 200
-/** A node that says nothing for so long holds nothing, whatever others think of it, ms. */
+/** A node that is silent for this long loses its permits, even if it is still considered live. */
 const SILENT_MS_MAX = 30_000
 
 export interface Told {
@@ -56,28 +60,28 @@ export class PermitPool {
   readonly key: LimitKey
   readonly #nextNumber: () => number
   readonly #holders = new Map<string, Holder>()
-  /** Starts within the latest period, by the process that has had them. */
+  /** The starts within the last period, by process. */
   readonly #windows = new Map<string, RateWindow>()
-  /** Some of them are new since the last copy. */
+  /** True if starts were added since the last call of `copy`. */
   hasNews = false
-  /** The strictest that a node knows. */
+  /** The strictest limit that any holder has reported. */
   #bound: Bound = {}
-  /** The latest that held: starts count on for its period while nobody states one, as when the only worker is started again. */
+  /** The most recent rate. Starts keep counting while no worker declares a rate, for example during a restart. */
   #rate: Rate | undefined
 
-  /** Numbers of grants are never used again, also after a holder was forgotten. */
+  /** `nextNumber` supplies grant numbers. They are never reused, even after a holder is removed. */
   constructor(key: LimitKey, nextNumber: () => number) {
     this.key = key
     this.#nextNumber = nextNumber
   }
 
-  /** Nothing is held, wanted or counted. */
+  /** True if the pool has no holders and no starts within the last period. */
   isIdle(now: number): boolean {
     if (this.#holders.size > 0) return false
     return this.#begun(now) === 0
   }
 
-  /** Starts within the latest period. */
+  /** Returns the number of starts within the last period. */
   #begun(now: number): number {
     const rate = this.#rate
     if (rate === undefined) return 0
@@ -99,7 +103,7 @@ export class PermitPool {
     return window
   }
 
-  /** Starts count for so long, ms. */
+  /** The period of the rate limit, or 0 if there is none. */
   get periodMs(): number {
     return this.#rate?.periodMs ?? 0
   }
@@ -132,7 +136,7 @@ export class PermitPool {
       },
     }
     this.#holders.set(node, holder)
-    // What it has not seen yet counts as well: it may use any of these grants until it sees the next.
+    // Unacknowledged grants count too, because the node may be using any of them.
     holder.unseen = holder.unseen.filter(({ n }) => n > ask.seen)
     const most = holder.unseen.reduce((max, { quota }) => Math.max(max, quota), ask.held)
     const underWay = most - ask.held
@@ -152,7 +156,7 @@ export class PermitPool {
     if (rate !== undefined) this.#hearStarts(node, ask, rate, now)
   }
 
-  /** The node is told no greater quota than this. */
+  /** Lowers the node's quota to at most `quota`. */
   holdTo(node: string, quota: number): void {
     const holder = this.#holders.get(node)
     if (holder !== undefined) holder.quota = Math.min(holder.quota, quota)
@@ -165,7 +169,7 @@ export class PermitPool {
     now: number,
   ): void {
     const process = `${node}/${life}`
-    // What it says to a new keeper is all that there is, also if this one knew of some.
+    // `recent` lists all of the process's starts, so it replaces what this coordinator knew.
     if (recent !== undefined && pending !== undefined) this.#windows.delete(process)
     if (recent === undefined && begun.length === 0 && back === 0) return
     const window = this.#windowOf(process)
@@ -174,7 +178,7 @@ export class PermitPool {
     this.hasNews = true
   }
 
-  /** For the other nodes; undefined: there are none. */
+  /** Returns the recent starts for sharing with other nodes, or undefined if there are none. */
   copy(now: number): StartsCopy | undefined {
     const rate = this.#rate
     this.hasNews = false
@@ -183,7 +187,7 @@ export class PermitPool {
     return { ...this.key, periodMs: rate.periodMs, starts }
   }
 
-  /** What another keeper knew. A process that lives says more of itself. */
+  /** Merges the starts that another coordinator counted. For each process, the higher count wins. */
   learn({ starts, periodMs }: StartsCopy, now: number): void {
     const rate = { max: 0, periodMs }
     this.#rate ??= rate
@@ -195,7 +199,7 @@ export class PermitPool {
     }
   }
 
-  /** Nobody will say what has become of its starts: their handlers may have begun just now. */
+  /** Counts a lost process's unused starts as used, because their handlers may have just started. */
   #countPending(holder: Holder, now: number): void {
     const { node, life = 0 } = holder
     if (this.#rate !== undefined && pendingOf(holder) > 0) {
@@ -206,13 +210,13 @@ export class PermitPool {
     holder.unseen = holder.unseen.map(each => ({ ...each, starts: 0 }))
   }
 
-  /** The node has been started again. */
+  /** Marks a node as restarted, so that its permits expire with their lease. */
   ended(node: string): void {
     const holder = this.#holders.get(node)
     if (holder !== undefined) holder.hasEnded = true
   }
 
-  /** Nodes that are dead or cut off hold nothing any more. True: somebody has lost permits. */
+  /** Removes the holders that are dead or unreachable. Returns true if that freed any permits. */
   expire(now: number, leaseMs: number, isLive: (node: string) => boolean): boolean {
     let hasLost = false
     for (const [node, holder] of this.#holders) {
@@ -228,7 +232,10 @@ export class PermitPool {
     return hasLost
   }
 
-  /** Gives out what is free. Returns when to do so again at the latest; undefined: when somebody says something. */
+  /**
+   * Distributes the free permits and starts. Returns when to call it again, or undefined if only a request can change
+   * anything.
+   */
   balance(now: number): number | undefined {
     const { concurrency, rate } = this.#bound
     const turn = concurrency === undefined ? undefined : this.#balancePermits(now, concurrency)
@@ -236,7 +243,7 @@ export class PermitPool {
     return turn === undefined || start === undefined ? (turn ?? start) : Math.min(turn, start)
   }
 
-  /** What there is to tell to each node. `why`: nothing is granted now, and no lease goes on. */
+  /** Returns the grants that must be sent. `why` explains to the nodes why nothing new is granted. */
   tell(why?: string): Told[] {
     const told: Told[] = []
     const { taken } = this
@@ -270,7 +277,7 @@ export class PermitPool {
     for (; free > 0; ) {
       const next = poorest(holders)
       if (next === undefined) return undefined
-      // One that it was to give back, and still has, it keeps.
+      // If the node still holds a recalled permit, cancel the recall instead of using a free permit.
       if (next.quota < next.granted) next.quota++
       else {
         next.quota++
@@ -285,7 +292,7 @@ export class PermitPool {
     return this.#recall(holders, now)
   }
 
-  /** A stricter limit holds than before. */
+  /** Reduces the largest quotas until the total fits a lowered limit. */
   #lower(holders: readonly Holder[], max: number): void {
     let told = holders.reduce((sum, { quota }) => sum + quota, 0)
     for (; told > max; told--) {
@@ -295,7 +302,7 @@ export class PermitPool {
     }
   }
 
-  /** Asks permits back from nodes that have more than others that want some. */
+  /** Recalls permits from nodes that hold more than a waiting node. Returns when to check again. */
   #recall(holders: readonly Holder[], now: number): number | undefined {
     const shares = new Map(holders.map(holder => [holder, holder.quota]))
     const shareOf = (holder: Holder): number => shares.get(holder) as number
@@ -303,7 +310,7 @@ export class PermitPool {
       holders
         .filter(holder => shareOf(holder) < holder.quota + holder.wants)
         .reduce<Holder | undefined>((a, b) => (a === undefined || shareOf(b) < shareOf(a) ? b : a), undefined)
-    // What is on its way back already.
+    // First account for the permits that are already being returned.
     let coming = holders.reduce((sum, { granted, quota }) => sum + Math.max(0, granted - quota), 0)
     const isComing = coming > 0
     for (; coming > 0; coming--) {
@@ -346,18 +353,18 @@ export class PermitPool {
       if (holder.pending === undefined) this.#windowOf(`${holder.node}/0`).add(now, given, rate)
     }
     if (waiting.every(({ startsWanted }) => startsWanted === 0)) return undefined
-    // Nothing has begun: whoever has the starts says so when that changes.
+    // All starts are granted but unused, so none can expire. Their holders will report when that changes.
     if (this.#windows.size === 0) return undefined
     return Math.max(now + 1, Math.min(...[...this.#windows.values()].map(window => window.nextFreeAt(rate))))
   }
 }
 
-/** Starts that were granted to a node, and whose handlers have not begun as far as is known. */
+/** Returns the number of starts that were granted to a node and are not known to be used. */
 function pendingOf({ pending, starts, unseen }: Holder): number {
   return pending === undefined ? 0 : unseen.reduce((sum, each) => sum + each.starts, pending + starts)
 }
 
-/** Of those that want more the one with the fewest; of several the one that was served the longest ago. */
+/** Returns the waiting holder with the smallest quota. The least recently served holder wins a tie. */
 function poorest(holders: readonly Holder[]): Holder | undefined {
   let found: Holder | undefined
   for (const holder of holders) {

@@ -1,6 +1,6 @@
 /**
- * Counts starts within a period that ends now. Where there are many, what came close together is kept as one entry, which counts until the
- * period after its latest start is over: so a bound holds for any stretch of that length, and the memory does not grow with the rate.
+ * A sliding-window counter of handler starts. At high rates, nearby starts share one entry, which expires a full period
+ * after its latest start. The count is therefore never too low, and memory does not grow with the rate.
  */
 
 import type { Rate } from '../../model/task/limits.ts'
@@ -11,14 +11,17 @@ interface Entry {
   count: number
 }
 
-/** Entries that a period has, about; twice as many at most. More: starts are forgotten more exactly when their time has come; each costs memory for each limit. */
+/**
+ * The target number of entries per period. There can be twice as many. More entries make expiry more precise but use
+ * more memory.
+ */
 const ENTRIES = 50
 
 export class RateWindow {
   #entries: Entry[] = []
   #count = 0
 
-  /** Starts that still count. */
+  /** Returns the number of starts within the last period. */
   count(now: number, { periodMs }: Rate): number {
     let over = 0
     for (const { at, count } of this.#entries) {
@@ -41,7 +44,7 @@ export class RateWindow {
     } else this.#entries.push({ from: now, at: now, count })
   }
 
-  /** So many of the latest were no starts after all. */
+  /** Removes the latest `count` starts, which were granted but not used. */
   remove(count: number): void {
     for (let left = count; left > 0; ) {
       const last = this.#entries.at(-1)
@@ -54,19 +57,19 @@ export class RateWindow {
     }
   }
 
-  /** When the oldest stop counting; Infinity: there are none. */
+  /** Returns when the oldest entry expires, or Infinity if the window is empty. */
   nextFreeAt({ periodMs }: Rate): number {
     return (this.#entries[0]?.at ?? Number.POSITIVE_INFINITY) + periodMs
   }
 
-  /** Its entries as ages and counts, for another node. */
+  /** Returns the entries as [age in ms, count] pairs, for another node. */
   ages(now: number): Array<[number, number]> {
     return this.#entries.map(({ at, count }) => [Math.max(0, now - at), count])
   }
 
-  /** Adds what another node has counted since. */
+  /** Adds the starts that another node has reported. */
   join(now: number, ages: ReadonlyArray<readonly [number, number]>, rate: Rate): void {
-    // In the order in which they are told: at worst one counts for longer.
+    // Entries stay in arrival order. At worst, an out-of-order start counts for too long.
     for (const [age, count] of ages)
       if (age >= 0)
         this.add(Math.max(now - age, this.#entries.at(-1)?.at ?? Number.NEGATIVE_INFINITY), count, rate)

@@ -1,14 +1,12 @@
 /**
- * Other stores' changes of ranges that this node does not own: they are journaled, but not applied to records yet. They are kept
- * as the bytes that came, and applied when the range's records are read, when this node becomes owner, before their journal
- * segment is dropped, or when they are old. Most tasks have ended by then: once all stores have the end of such a task no record
- * is made of it here, and replicating it costs little more than its bytes.
+ * Holds remote changes that are journaled but not yet applied, for ranges that this node does not own. The changes stay
+ * encoded until the range is read, this node becomes the owner, their segment is flushed, or they time out. Most tasks
+ * finish on all replicas before that, so this node never builds their records.
  *
- * Invariants: the deferred changes of a range are applied, in order, before any of its records is read or changed. A task counts
- * as finished only if no store will change it again.
+ * Invariants: a range's deferred changes are applied in order before any of its records is read or changed. A task
+ * counts as finished only if no replica will change it again.
  *
- * A task that finishes without a record leaves what any ended task does: its request, so that a repeated one does not create it
- * again, its run among the ended ones, and its life.
+ * A task that finishes without a record still leaves its request (for deduplication), its result and its generation.
  */
 
 import { ByteReader, readable } from '../../lib/bytes.ts'
@@ -22,19 +20,19 @@ import { type ChangeBatch, changesOf } from '../../protocols/replication/change-
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { History } from './history/ended-runs.ts'
 
-/** `bytes` are those of a batch. */
+/** A batch of encoded changes that has not been applied yet. */
 interface Deferred extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
-  /** The journal segment. */
+  /** The journal segment that contains the batch. */
   readonly segment: number
-  /** Monotonic ms. */
+  /** The arrival time, in monotonic ms. */
   readonly at: number
 }
 
-/** The deferred changes of one task. A change is known by its batch, and the position of its length there. */
+/** The deferred changes of one task. Each change is located by its batch and the offset of its length prefix. */
 export class DeferredTask {
   readonly id: string
   readonly range: number
-  /** The task has other changes, or may get some. */
+  /** True if the task has other changes or may get more. */
   goesOn: boolean
   madeIn: Deferred | undefined
   madeAt = 0
@@ -48,7 +46,7 @@ export class DeferredTask {
     this.goesOn = goesOn
   }
 
-  /** It was created, ran and ended while its changes were deferred. */
+  /** True if the task was created and finished entirely within the deferred changes. */
   get isFinished(): boolean {
     return this.endedIn !== undefined && !this.goesOn
   }
@@ -70,7 +68,7 @@ function changeAt({ bytes }: Deferred, at: number): ByteReader {
 
 export class DeferredChanges {
   readonly #ranges = new Map<number, Deferred[]>()
-  /** The ids of the range asked for last. */
+  /** Caches the last result of `ids`. */
   #ids:
     | {
         readonly range: number
@@ -105,7 +103,7 @@ export class DeferredChanges {
     return this.#ids?.ids ?? new Set()
   }
 
-  /** Removes the first ones, which are about to be applied. */
+  /** Removes and returns the range's oldest `count` batches. */
   take(range: number, count: number): readonly Deferred[] {
     const all = this.of(range)
     this.#set(range, all.slice(count))
@@ -119,7 +117,7 @@ export class DeferredChanges {
     else this.#ranges.set(range, left)
   }
 
-  /** When the range had so many changes, monotonic ms; Infinity: it has fewer. */
+  /** Returns when the range's `count`th deferred change arrived (monotonic ms), or Infinity if it has fewer. */
   cameAt(range: number, count: number): number {
     let sum = 0
     for (const each of this.of(range)) {
@@ -129,7 +127,7 @@ export class DeferredChanges {
     return Number.POSITIVE_INFINITY
   }
 
-  /** Ranges with a change that came before that time, or lies in that segment or an older one. */
+  /** Returns the ranges with a change that arrived by `before` or was journaled up to `segment`. */
   old(before: number, segment: number): number[] {
     const ranges: number[] = []
     for (const [range, [first]] of this.#ranges)
@@ -138,10 +136,10 @@ export class DeferredChanges {
   }
 
   /**
-   * Removes the tasks that have finished: created by a library for one occurrence, with an end, and no change but these and their
-   * starts, all of one writer and in `stable`, which every store has. No store changes such a task again: other stores'
-   * changes would be here, and the writer has ended it. `isNew`: no record has the id; a request repeated during a partition has
-   * created its task on both sides.
+   * Removes and returns the tasks that need no record. Such a task is a one-off task whose only changes are its
+   * creation, its starts and its end. All of them must come from one writer and be covered by `stable`, so no replica
+   * will change the task again. `isNew` must confirm that no record has the ID, because a request retried during a
+   * partition can create the task on both sides.
    */
   takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): DeferredTask[] {
     // An owner writes strict changes and other changes under different actors.
@@ -197,7 +195,7 @@ export class DeferredChanges {
   }
 }
 
-/** The ids of the changes' tasks, as far as they can be read. */
+/** Returns the task IDs in a batch, skipping unreadable changes. */
 export function idsOf(deferred: Deferred): string[] {
   const ids = Array.from(changesOf(deferred), ({ bytes }) =>
     readable(() => changeIdOf(new ByteReader(bytes))),
@@ -205,7 +203,10 @@ export function idsOf(deferred: Deferred): string[] {
   return ids.filter(id => id !== undefined)
 }
 
-/** Tasks are often stable before they end: their ids need not be read twice. */
+/**
+ * Cheaply checks whether a change up to `upTo` may end a task. Creations often become stable first, and this avoids
+ * decoding their IDs twice.
+ */
 function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
   const reader = new ByteReader(bytes)
   for (let at = n; reader.remaining > 0 && at <= upTo; at++) {
@@ -218,14 +219,17 @@ function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
 
 /** The tasks of a range's deferred changes. */
 class DeferredTasks {
-  /** In the order of their first changes. */
+  /** The tasks, in the order of their first changes. */
   readonly all: DeferredTask[] = []
   readonly #byId = new LazyIndex(() => this.all)
   readonly #range: number
   readonly #isNew: (id: string) => boolean
-  /** Tasks mostly end in that order: the id of the next one is only compared, neither read nor looked up. */
+  /**
+   * The index of the task that is expected to end next. Tasks usually end in order, so comparing one ID avoids decoding
+   * and a lookup.
+   */
   #nextToEnd = 0
-  /** The same for claims. */
+  /** The index of the task that is expected to start next. */
   #nextToStart = 0
 
   constructor(range: number, isNew: (id: string) => boolean) {
@@ -233,7 +237,7 @@ class DeferredTasks {
     this.#isNew = isNew
   }
 
-  /** Adds changes of the writer, up to the n that every store has. Returns the task of each. */
+  /** Adds the writer's changes up to number `upTo`, which all replicas have. Returns the task of each change. */
   add(deferred: Deferred, upTo: number): DeferredTask[] {
     const told: DeferredTask[] = []
     const reader = new ByteReader(deferred.bytes)
@@ -262,7 +266,7 @@ class DeferredTasks {
     return told
   }
 
-  /** Tasks with changes of another writer go on. */
+  /** Marks the tasks that another writer has changed as needing a record. */
   addOther(deferred: Deferred): DeferredTask[] {
     for (const { bytes } of changesOf(deferred)) {
       const id = changeIdOf(new ByteReader(bytes))
@@ -283,7 +287,10 @@ class DeferredTasks {
   }
 }
 
-/** Without the changes of finished tasks; the rest stays in one piece where it can. `told`: the tasks of its first changes. */
+/**
+ * Removes the changes of finished tasks from a batch, and returns the remaining contiguous slices. `changeTasks` has
+ * the task of each leading change.
+ */
 function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
   const { actor, n, count, bytes, segment, at } = deferred
   if (told.length === count && told.every(task => task.isFinished)) return []
@@ -311,24 +318,23 @@ function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
 const STAGED_BATCH_MAX = 8
 const NOTHING: readonly Deferred[] = Object.freeze([])
 
-// --- Ended runs of tasks that finished without a record. Of a busy handler only the newest thousand are kept,
-// and most are replaced before anybody asks for them: so the runs wait as bytes, and only those that are kept are decoded, on
-// demand or after a while.
+// --- The results of tasks that finished without a record. Most results of a busy handler are evicted before anyone
+// reads them. They therefore stay encoded, and the survivors are decoded on demand or periodically.
 
 const NO_INSTANTS: readonly number[] = Object.freeze([])
-/** Most waiting runs. More: fewer are decoded, more memory. */
+/** The maximum number of undecoded runs. A higher limit saves decoding but uses more memory. */
 const WAITING_MAX = 20_000
 
 export class FinishedRuns {
   readonly #history: History
   readonly #actors: ActorCodec
   readonly #keptMax: number
-  /** By handler, the oldest first. */
+  /** The undecoded tasks of each handler, oldest first. */
   readonly #waiting = new RecentMap<string, Deque<DeferredTask>>()
   #count = 0
   readonly #ranges = new Set<number>()
 
-  /** `keptMax`: ended runs kept for each handler. */
+  /** `retainedMax` is the number of results retained per handler. */
   constructor(history: History, actors: ActorCodec, keptMax: number) {
     this.#history = history
     this.#actors = actors
@@ -339,7 +345,7 @@ export class FinishedRuns {
     return this.#ranges.has(range)
   }
 
-  /** `name`: of its handler. */
+  /** Queues a finished task of the handler `name`. */
   add(task: DeferredTask, name: string, now: number): void {
     let waiting = this.#waiting.get(name)
     if (waiting === undefined) {
@@ -348,7 +354,8 @@ export class FinishedRuns {
     }
     waiting.push(task)
     this.#ranges.add(task.range)
-    // At once: what waited for the next look would outlive two collections, and cost the collector more than its record would have.
+    // Evict immediately. An entry that waited for the next sweep would be promoted to the old generation, which costs
+    // more than building its record.
     const replaced = waiting.length > this.#keptMax ? waiting.shift() : undefined
     if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, now)
     else if (++this.#count >= WAITING_MAX) this.addToHistory()

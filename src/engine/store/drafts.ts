@@ -39,7 +39,7 @@ export class Proposal {
   readonly n: number
   /** For each change, the definition of its task. Publishing reuses these objects instead of decoding them. */
   readonly definitions: Definition[] = []
-  /** The changes, each after its length. */
+  /** The encoded changes, each prefixed with its length. */
   readonly out = new ByteWriter(256)
   waiters: Waiter[] = []
   readonly requests: Array<KnownRequest & { readonly caller: string; readonly n: number }> = []
@@ -130,7 +130,7 @@ export class Drafts<R extends Run> {
     this.#host = host
   }
 
-  // --- tenures
+  // --- tenures (the periods in which this node holds a range's epoch)
 
   /** This node holds the epoch from now on. Its changes are numbered under `actor`, starting at `n`. */
   open(range: number, epoch: number, actor: number, n: number): RangeDrafts<R> {
@@ -321,7 +321,7 @@ export class Drafts<R extends Run> {
     return drafts?.writer.actor === actor ? drafts.sealed[0] : undefined
   }
 
-  /** The proposal was published or discarded. */
+  /** Removes the requests of a proposal that was published or discarded. */
   forgetRequests({ requests }: Proposal): void {
     for (const request of requests) {
       const known = this.#requests.get(request.caller)

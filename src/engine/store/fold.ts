@@ -1,6 +1,6 @@
 /**
- * Applies changes and copied records to a store's records, and to what it keeps of ended runs and of requests. Replay and the
- * running store share this code; each journals for itself.
+ * Applies changes and copied records to the task records, the recent results and the request log. Both replay and the
+ * running store use this code. Journaling is the caller's job.
  */
 
 import { type Change, timeOf } from '../../model/task/change.ts'
@@ -22,8 +22,8 @@ import type { RequestDot, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
 
 /**
- * Ended runs of one record that are kept until all stores have them. More: late changes are recognised for longer, larger
- * records.
+ * The maximum number of finished runs that a record retains until all replicas have them. A higher limit recognizes
+ * late changes for longer, but makes records larger.
  */
 export const ENDED_RUNS_MAX = 100
 
@@ -41,13 +41,16 @@ interface FoldParts<R extends Run> {
 
 /** The result of applying a change or a copied record. */
 export interface Applied<R extends Run> {
-  /** Live, or ended (`gone`); undefined: nothing has changed. */
+  /** The resulting record, which may be finished (`gone`). Undefined if nothing changed. */
   readonly record: TaskRecord<R> | undefined
-  /** The record that it replaced. */
+  /** The record that `record` replaced, if any. */
   readonly before?: TaskRecord<R> | undefined
-  /** Runs that were open or unknown here, and have ended. */
+  /** The runs that are newly finished on this replica. */
   readonly ended: readonly R[]
-  /** Runs that were open here and are no longer in the record: they have ended, and no store says how. */
+  /**
+   * Runs that were unfinished here and are no longer in the record. They finished elsewhere, and their outcomes were
+   * pruned.
+   */
   readonly forgotten: readonly R[]
   /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
   readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
@@ -76,7 +79,7 @@ export class Fold<R extends Run> {
     this.#parts = parts
   }
 
-  /** Applies a change of any actor; its record is in memory, or does not exist. */
+  /** Applies a change from any actor. If the task has a record, it must already be in memory. */
   change(range: number, actor: number, n: number, change: Change, now: number): Applied<R> {
     const { memory, makeRun, actors, requests } = this.#parts
     const base = memory.find(range, change.id)
@@ -148,14 +151,15 @@ export class Fold<R extends Run> {
     return true
   }
 
-  /** Merges a copied record into the one that is here, if there is one. `seen`: this store's version vector. */
+  /** Merges a copied record into the local record, if there is one. `seen` is this store's version vector. */
   record(other: TaskRecord<R>, seen: VersionVector | undefined): Applied<R> {
     const { memory, makeRun, actors, requests, history } = this.#parts
     const { range, id } = other
     const { definition } = other
     const made = other.dots.find(({ actor }) => actor === other.actor)
     const base = memory.find(range, id)
-    // The requests of a copy come with its last chunk: until then this one would seem new.
+    // Record the request now. The request log arrives only with the copy's last chunk, and a retry would look new until
+    // then.
     if (made !== undefined) {
       const isOutbox = memory.isOutbox(range, id)
       if (base === undefined) this.#noteRecreated(definition, isOutbox, { range, ...made })
@@ -192,7 +196,7 @@ export class Fold<R extends Run> {
     if (before !== undefined && before.range === range && before.actor !== actor) this.recreated.add(range)
   }
 
-  /** Drops a record. If the index has it, the spill of this segment deletes it there. */
+  /** Drops a record. If it is in the index, the flush of `segment` deletes it there. */
   drop(record: TaskRecord<R>, segment: number): void {
     const { memory, unspilled, history } = this.#parts
     if (record.kept.length > 0) history.removeRecurring(record)
@@ -205,7 +209,7 @@ export class Fold<R extends Run> {
     memory.tombstones.set(memory.keyOf(record), record)
   }
 
-  /** Drops all records of a range; the caller deletes those of the index. Returns the live ones. */
+  /** Drops a range's records from memory and returns the live ones. The caller deletes them from the index. */
   deleteRange(range: number): TaskRecord<R>[] {
     const { memory, unspilled, history } = this.#parts
     const records = memory.range(range)
@@ -220,7 +224,7 @@ export class Fold<R extends Run> {
     return live
   }
 
-  /** Puts a record of this store in the place of the present one, if any. */
+  /** Inserts a locally created record, and returns the record that it replaces, if any. */
   replace(record: TaskRecord<R>): TaskRecord<R> | undefined {
     return this.#place(this.#parts.memory.find(record.range, record.id), record)
   }
@@ -228,7 +232,7 @@ export class Fold<R extends Run> {
   #place(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
     const { memory, unspilled } = this.#parts
     if (base !== undefined && base !== record) {
-      // The tombstone stays: after a crash a dropped record of the same life must not be the base of this one.
+      // Keep any tombstone. Otherwise crash recovery could build on a dropped record of the same generation.
       record.indexedDue = base.indexedDue
       memory.remove(base)
       unspilled.remove(base)
@@ -241,7 +245,7 @@ export class Fold<R extends Run> {
   #settle(record: TaskRecord<R>, over: readonly R[]): readonly R[] {
     const { memory, history } = this.#parts
     if (record.gone) history.keepEarlierRuns(record)
-    // Runs keep their order, so an ended run is almost always the next entry of `over`.
+    // Runs keep their order, so a finished run is almost always the next entry of `alreadyEnded`.
     let next = 0
     const isEnded = (run: R): boolean => {
       if (!isRunEnd(run.state)) return false
@@ -274,7 +278,7 @@ function isWrittenInOtherVersion({ n, version }: Run): boolean {
   return n > 0 && version !== undefined
 }
 
-/** Remembers the requests that a change carried out. */
+/** Adds the requests that a change executed to the request log. */
 export function learnRequests(
   requests: Requests,
   change: Change,
@@ -297,7 +301,7 @@ function isCreatedOnce({ definition, firstLife }: TaskRecord): boolean {
   return firstLife && definition.isGenerated && isStrict(definition.policy)
 }
 
-/** Keeps the ended runs that a change brought. */
+/** Adds a change's finished runs to the recent results. */
 export function keepRuns(
   history: History,
   record: TaskRecord,
@@ -306,9 +310,9 @@ export function keepRuns(
   n: number,
   isNew: boolean,
 ): void {
-  // A new life of an id replaces the ended runs of the previous one.
+  // A new generation of an ID discards the results of the previous generation.
   if (change.definition !== undefined && isNew && !isCreatedOnce(record)) history.remove(record.id)
-  // The task was dead and is forgotten, or its key is free again.
+  // A drop without a run means that a dead task was deleted or a key was released.
   if (change.dropped && change.runs.length === 0) history.remove(record.id)
   const isOver = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)
   for (const run of change.runs) {
@@ -316,7 +320,7 @@ export function keepRuns(
     const now = record.runs.find(each => each.instant === instant && each.manual === manual)
     if (now === undefined || now.actor !== actor || now.n !== n) continue
     if (run.state === 'queued') history.remove(record.id)
-    // Past runs say which node has written them.
+    // The run history uses the actor to identify the node that wrote the outcome.
     run.actor = actor
     // A change carries only the new steps, and a retry of a failed run needs all of them.
     if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps

@@ -1,7 +1,7 @@
 /**
- * Generated ids sort by time, so most new ids are above all that the index has, and need not be looked up there. For each
- * range there is an upper bound of the index's ids that begin like generated ones. Ids that users chose in that form only raise the
- * bound.
+ * Bounds that avoid index reads. Generated IDs sort by time, so a new ID is usually above every generated ID in the
+ * index and needs no lookup. Each range has such an upper bound. A user-chosen ID with the same prefix merely raises
+ * the bound.
  */
 
 import { RecentMap } from '../../lib/fast-maps.ts'
@@ -10,18 +10,18 @@ import { NEVER, NOT_YET } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
 import { taskIdOf, taskKey } from './keys.ts'
 
-/** Above all ids that begin like generated ones. */
+/** Sorts above every ID that has the prefix of generated IDs. */
 const BEHIND = '1'
-/** Above every id: what the index has is not known. */
+/** Sorts above every ID. It is used when a range's bound is unknown. */
 const UNKNOWN = '\uffff'
-/** With so many ids of the future the range's bound is given up. */
+/** If a range has this many IDs with future timestamps, its bound is treated as unknown. */
 const FUTURE_MAX = 1000
 
 export class NewestIds {
-  /** By range; missing ones have no such id. */
+  /** The bound of each range. A range without an entry has no generated IDs in the index. */
   readonly #bounds = new RecentMap<number, string>()
 
-  /** The id is about to be in the index. */
+  /** Raises the bound for an ID that is about to be written to the index. */
   note(range: number, id: string): void {
     if (id.startsWith(GENERATED_ID_FIRST) && id > (this.#bounds.get(range) ?? '')) this.#bounds.set(range, id)
   }
@@ -31,7 +31,7 @@ export class NewestIds {
     return id.startsWith(GENERATED_ID_FIRST) && id > (this.#bounds.get(range) ?? '')
   }
 
-  /** Reads the bounds of ranges with records in the index. Ids that are not of the future lie below `nowId`. */
+  /** Reads the bounds of the given ranges. Every ID that was generated in the past sorts below `nowId`. */
   async read(store: Store, ranges: Iterable<number>, nowId: string, atOnce = 1): Promise<void> {
     const read = async (range: number): Promise<void> => {
       this.#bounds.set(range, await boundOf(store, range, nowId))
@@ -39,7 +39,7 @@ export class NewestIds {
     for (const rest = [...ranges]; rest.length > 0; ) await Promise.all(rest.splice(0, atOnce).map(read))
   }
 
-  /** Reads the greatest such id of each range, all at once. */
+  /** Reads the highest generated ID of every range concurrently. */
   async readExactly(store: Store, ranges: number): Promise<void> {
     const read = async (range: number): Promise<void> => {
       const ids = { gte: taskKey(range, GENERATED_ID_FIRST), lt: taskKey(range, BEHIND) }
@@ -69,27 +69,27 @@ async function boundOf(store: Store, range: number, nowId: string): Promise<stri
   }
 }
 
-// --- When the next entry of a range's due index is due, as far as known: the due loader skips ranges without one soon. An idle node
-// would otherwise open a cursor on every range, over and over.
+// --- A lower bound on each range's next due time. The due loader uses it to skip ranges, so that an idle node does not
+// keep opening cursors.
 //
-// Invariant: no entry behind the last read position of a range is due before its bound. A write lowers the bound before it is on
-// disk; a delete leaves it too low, which costs a read.
+// Invariant: no entry after a range's last read position is due before the bound. A write lowers the bound before it
+// reaches the disk. A deletion leaves the bound too low, which only costs a read.
 
 export class NextDue {
-  /** By range; missing ones are not known. */
+  /** The bound of each range. A missing entry means that the bound is unknown. */
   readonly #bounds = new Map<number, number>()
 
-  /** The range is about to be read: entries are noted as they are found or written. */
+  /** Resets the bound before a scan of the range. Entries lower it as they are found or written. */
   lookFor(range: number): void {
     this.#bounds.set(range, NEVER)
   }
 
-  /** An entry is about to be in the index, or was found there; NOT_YET: the range was not read to its end. */
+  /** Lowers the bound for an entry that was found or is about to be written. Pass NOT_YET if a scan was incomplete. */
   note(range: number, due: number): void {
     if (due < this.of(range)) this.#bounds.set(range, due)
   }
 
-  /** Nothing is due before this: epoch ms, NEVER, or NOT_YET if not known. */
+  /** Returns the earliest possible due time in epoch ms, NEVER if nothing is due, or NOT_YET if it is unknown. */
   of(range: number): number {
     return this.#bounds.get(range) ?? NOT_YET
   }

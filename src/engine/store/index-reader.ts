@@ -1,7 +1,6 @@
 /**
- * Reads records from memory, and from the index for those that memory does not know. A spill meanwhile may have changed what was
- * read, and memory may have dropped the records that would show it: then the index is read again. Loaded records stay in memory
- * until they are released.
+ * Reads task records from memory, falling back to the index. A concurrent flush can make a read stale, so the read is
+ * repeated in that case. Loaded records stay in memory until they are released.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -21,7 +20,7 @@ import { decodeSnapshot, headOf } from './record-codec.ts'
 import type { RetryingStore } from './retrying-store.ts'
 import type { RangeClearing, Spiller } from './spill.ts'
 
-/** A due entry's id, and its record, which decides: the entry may be out of date. */
+/** An entry of the due-time index with its record. The entry may be stale, so the record is authoritative. */
 export interface DueEntry<R extends Run> {
   readonly id: string
   readonly record: TaskRecord<R> | undefined
@@ -43,7 +42,7 @@ interface ReaderParts<R extends Run> {
   readonly spiller: () => Spiller<R>
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   readonly release: (record: TaskRecord<R>) => void
-  /** Leave out ended runs that can't be read. */
+  /** If true, corrupt finished runs are skipped. */
   readonly repair: boolean
 }
 
@@ -54,7 +53,7 @@ export class IndexReader<R extends Run> {
     this.#parts = parts
   }
 
-  /** The record if it is in memory; 'absent' if it does not exist; undefined if only the index can tell. */
+  /** Returns the record if it is in memory, 'absent' if it does not exist, or undefined if the index must be read. */
   peek(id: string): TaskRecord<R> | 'absent' | undefined {
     const { memory, clearing, newest } = this.#parts
     const record = memory.live.get(id)
@@ -87,19 +86,19 @@ export class IndexReader<R extends Run> {
     return records
   }
 
-  /** Loads records of a range, ended ones and those of the outbox too; undefined: they are in memory. */
+  /** Loads records of a range, including finished and outbox records. Returns undefined if no read is needed. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
     if (!ids.some(id => this.#isUnknown(range, id))) return undefined
     return this.#loadHeld(ids.map(id => ({ range, id })))
   }
 
-  /** The due index of a range from a key on. What is written meanwhile may show or not. */
+  /** Opens a cursor on a range's due-time index. The cursor may or may not see concurrent writes. */
   dueCursor(range: number, from: Uint8Array): StoreCursor {
     if (this.#parts.clearing.has(range)) return NOTHING_DUE
     return this.#parts.store.cursor({ gte: from, lt: dueFrom(range, NEVER), values: false })
   }
 
-  /** The records of a page of due keys, in memory from now on. */
+  /** Loads the records for a page of due-time index keys into memory. */
   async loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
     const { memory } = this.#parts
     const places = keys.map(key => ({ range: rangeOfKey(key), id: dueIdOf(key) }))
@@ -110,7 +109,7 @@ export class IndexReader<R extends Run> {
     })
   }
 
-  /** Ended runs kept of a task, newest first. */
+  /** Returns a task's retained finished runs, newest first. */
   async endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
     const { history, memory } = this.#parts
     const { runs, keys } = history.keptOf(memory.rangeOf(id), id, record?.kept ?? [])
@@ -118,7 +117,7 @@ export class IndexReader<R extends Run> {
     return runs.sort((a, b) => b.run.instant - a.run.instant).slice(0, limit)
   }
 
-  /** Ended runs of tasks that go on, in this order, as far as they are kept. */
+  /** Returns the requested finished runs of active tasks in order, omitting runs that are no longer retained. */
   async endedAt(
     wanted: ReadonlyArray<{ readonly id: string; readonly instant: number }>,
   ): Promise<EndedRun[]> {
@@ -136,7 +135,7 @@ export class IndexReader<R extends Run> {
       .filter(ended => ended !== undefined)
   }
 
-  /** The last runs of ended tasks, as far as they are kept. */
+  /** Returns the last runs of finished tasks, omitting runs that are no longer retained. */
   async lastRuns(ids: readonly string[]): Promise<EndedRun[]> {
     const runs: EndedRun[] = []
     const keys: Uint8Array[] = []
@@ -158,8 +157,8 @@ export class IndexReader<R extends Run> {
   }
 
   /**
-   * A page of all tasks in the order of (range, id), or of those of one range, after the given one; `end` is where the next page
-   * begins, undefined after the last. Large tasks and ended ones shorten a page, so only `end` tells whether it is the last.
+   * Returns a page of tasks sorted by (range, ID), optionally from one range. `end` is the cursor for the next page, or
+   * undefined on the last page. A short page does not imply the end, because large and finished tasks shorten it.
    */
   async page(
     after: RecordKey | undefined,
@@ -172,7 +171,7 @@ export class IndexReader<R extends Run> {
     const spiller = this.#parts.spiller()
     let read: TaskEntries
     let spills: number
-    // A spill meanwhile may have ended or changed these tasks, and memory may have dropped what would show it.
+    // Read again if a flush ran meanwhile. It may have changed these tasks and evicted the newer records from memory.
     do {
       spills = spiller.count
       read = await readEntries(store, gte, all.lt, limit)
@@ -188,7 +187,7 @@ export class IndexReader<R extends Run> {
       if (known !== undefined || !memory.replicated || !hasEnded(record)) page.set(last.id, record)
     }
     const end = read.isLast ? undefined : last
-    // A store that is alone does not keep its records by range.
+    // A standalone store does not group its records by range.
     const live = range === undefined || !memory.replicated ? memory.live : memory.range(range)?.live
     for (const record of live?.values() ?? []) {
       if (record.outbox || (range !== undefined && record.range !== range)) continue
@@ -200,8 +199,8 @@ export class IndexReader<R extends Run> {
   }
 
   /**
-   * Heads of all records of a range in the order of their ids, ended ones and the outbox included. The records are in memory when
-   * this resolves, and leave it soon unless they are held.
+   * Returns a page of a range's record heads in ID order, including finished and outbox records. The records are in
+   * memory when this resolves, and are soon evicted unless they are in use.
    */
   async pageOf(
     range: number,
@@ -232,7 +231,7 @@ export class IndexReader<R extends Run> {
         if ((after === undefined || id > after) && (end === undefined || id <= end)) ids.push(id)
     }
     ids.sort()
-    // All records of this page have ended and gone: the next one may have others.
+    // All records on this page were dropped, but the next page may have more.
     if (ids.length === 0 && end !== undefined) return this.pageOf(range, end, limit)
     const page = ids.slice(0, limit)
     this.#hold(page.map(id => ({ range, id })))
@@ -259,7 +258,7 @@ export class IndexReader<R extends Run> {
     return ranges
   }
 
-  /** At the start: reads the ended tasks of the index. */
+  /** Loads the recent results from the index at startup. */
   async adoptHistory(): Promise<void> {
     const runs: EndedRun[] = []
     const cursor = this.#parts.store.cursor(allOf('r'))
@@ -285,7 +284,7 @@ export class IndexReader<R extends Run> {
     return memory.tombstoneOf(range, id) === undefined && !clearing.has(range)
   }
 
-  /** Records in memory stay there while the others are read, and all of them until the caller has had a turn. */
+  /** Loads the missing records, and pins all requested records until the caller has had a turn to use them. */
   async #loadHeld(places: readonly RecordKey[]): Promise<void> {
     const { memory } = this.#parts
     const here: TaskRecord<R>[] = []
@@ -310,7 +309,7 @@ export class IndexReader<R extends Run> {
       const missing = places.filter(({ range, id }) => this.#isUnknown(range, id))
       if (missing.length === 0) return
       const values = await store.getMany(missing.map(({ range, id }) => taskKey(range, id)))
-      // A spill meanwhile may have written a newer record than the one that was read.
+      // A concurrent flush may have written a newer version of a record.
       if (spiller.mayHaveChanged(spills, missing)) {
         if (spiller.busy) await spiller.idle()
         continue
@@ -323,7 +322,7 @@ export class IndexReader<R extends Run> {
     }
   }
 
-  /** Keeps records in memory until the caller has had a turn. */
+  /** Pins records in memory until the caller has had a turn to use them. */
   #hold(places: readonly RecordKey[]): void {
     const { memory, clock, release } = this.#parts
     const held: TaskRecord<R>[] = []
@@ -359,7 +358,7 @@ export class IndexReader<R extends Run> {
     }
   }
 
-  /** Undefined if it is broken and a repair goes on without it. */
+  /** Decodes a finished run. In repair mode, returns undefined for a corrupt run instead of throwing. */
   #decodeEnded(key: Uint8Array, value: Uint8Array): EndedRun | undefined {
     try {
       return decodeEnded(value, rangeOfKey(key))
@@ -383,18 +382,18 @@ function isAfter(a: RecordKey, b: RecordKey): boolean {
   return a.range !== b.range ? a.range > b.range : a.id > b.id
 }
 
-// --- Reads the task index page by page. A cursor may return fewer entries than asked for, as large values fill its buffer: only an
-// empty answer is the end. A page of large tasks is cut short, to limit its memory.
+// --- Paged reads of the task index. A cursor may return fewer entries than requested, so only an empty result marks
+// the end.
 
 interface TaskEntries {
   readonly entries: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>
   readonly isLast: boolean
 }
 
-/** A page is read up to this size. More: fewer reads for a long list, more memory for each. */
+/** The size limit of a page. A larger limit means fewer reads but more memory. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
 
-/** At most `limit` tasks from the first key on, below the second. */
+/** Reads up to `limit` tasks with keys from `gte` (inclusive) to `lt` (exclusive). */
 export async function readEntries(
   store: { cursor(options: CursorOptions): StoreCursor },
   gte: Uint8Array,

@@ -1,8 +1,8 @@
 /**
- * A journal blob: one commit as one value under `j/<seq>`, written and synced whole. Its header names the writer (the actor:
- * store, boot and start id), its number, its length and its checksum, so that torn, flipped and missing blobs are noticed.
+ * A journal blob is one commit, stored as one value under `j/<seq>`. Its header holds the writer, a sequence number,
+ * the length and a checksum, so that torn, corrupt and missing blobs are detected.
  *
- * Layout: u32 magic, u8 version, u32 length of the whole, u32 crc32 of everything that follows, f64 seq, 16 bytes store, u32
+ * Layout: u32 magic, u8 version, u32 total length, u32 crc32 of everything that follows, f64 seq, 16 bytes store, u32
  * boot, 8 bytes start id, then entries: u8 kind, u16 range, varuint n, u32 length, body.
  */
 
@@ -17,10 +17,15 @@ const BLOB_HEADER_BYTES = CRC_FROM + 8 + 16 + 4 + 8
 const NO_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
 
 /**
- * Kinds of entries. `change` is one of this boot, `remoteChange` one of another actor, whose start id comes first. The strict
- * ones and the roster only have their numbers, and are not written yet. The others are of a mesh: a copied record; a range's
- * state; that the state, all records, or one record (id, f64 life) are deleted; requestIds of a copy; and a batch of changes of
- * another actor from `n` on, each after its length.
+ * The types of journal entries. A standalone store writes only `change`. The `strict*` and `roster` numbers are
+ * reserved.
+ *
+ * - `change`: a change by this boot's actor.
+ * - `remoteChange`: another actor's start ID, followed by its change.
+ * - `remoteBatch`: another actor's changes from number `n` on, each prefixed with its length.
+ * - `record`, `extras`: a record, or the request IDs, from a range copy.
+ * - `state`, `stateDeleted`: a range's replication state, or its deletion.
+ * - `recordsDeleted`, `dropped`: the deletion of all records of a range, or of one record (id, f64 life).
  */
 export const ENTRY = {
   change: 1,
@@ -41,9 +46,12 @@ export const ENTRY = {
 
 export const STORE_ID_BYTES = 16
 
-/** The writer: one start of one store. New at each start, so that a dot that a crash has lost is never used again. */
+/**
+ * The writer of changes: one boot of one store. Each boot is a new actor, so a change number that was lost in a crash
+ * is never reused.
+ */
 export interface Actor {
-  /** Its number in this store's table of actors. */
+  /** The index in this store's actor table. */
   readonly index: number
   readonly store: Uint8Array
   readonly boot: number
@@ -91,7 +99,7 @@ export interface Blob {
   readonly store: Uint8Array
   readonly boot: number
   readonly startId: Uint8Array
-  /** The entries in order; throws CorruptBytes at one that is not whole. */
+  /** Yields the entries in order. Throws CorruptBytes at a truncated entry. */
   entries(): Generator<BlobEntry>
 }
 
@@ -99,7 +107,7 @@ export interface BlobEntry {
   readonly kind: number
   readonly range: number
   readonly n: number
-  /** Positioned at the body, and ends with it. */
+  /** A reader that covers exactly the entry's body. */
   readonly body: ByteReader
 }
 

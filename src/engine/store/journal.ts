@@ -1,16 +1,17 @@
 /**
- * The journal: every change is written here and synced before any caller is told of it.
+ * The write-ahead log. Every change is written and synced here before it is acknowledged.
  *
- * Group commit: changes are appended to a blob; a commit seals the blob and writes it as one synced value, and changes that come
- * meanwhile go into the next. A commit starts at once when none is under way, so a single change waits for one sync, and under
- * load a blob has thousands. Two buffers take turns, since allocating megabytes for each commit costs more than the sync.
+ * The journal uses group commit. Changes are appended to a blob, and a commit writes the blob as one synced value.
+ * Changes that arrive during a commit go into the next blob. A lone change therefore waits for one sync, while under
+ * load thousands share it. Two buffers alternate, because allocating megabytes per commit would cost more than the
+ * sync.
  *
- * Rules: `afterSync` calls back after the sync that covers everything appended before the call, in order. A failed sync is
- * never retried: it ends the engine. On a full disk nothing of the blob counts until the store was opened again and took the same
- * bytes.
+ * `afterSync` callbacks run in order, after the sync that covers everything appended before the call. A failed sync is
+ * never retried, and stops the engine. If the disk is full, the blob is unacknowledged until the store has been
+ * reopened and has accepted the same bytes.
  *
- * Blobs form segments. A segment is closed when it is large; the task store moves the live records of the oldest closed one to
- * the index, and drops it (spill.ts).
+ * Blobs are grouped into segments of limited size. A flush moves the live records of the oldest closed segment to the
+ * index, and deletes the segment (spill.ts).
  */
 
 import { CarillonError, invariant, storeFailed } from '../../errors.ts'
@@ -25,56 +26,71 @@ import type { StateChanges } from './range-states.ts'
 import type { RetryingStore } from './retrying-store.ts'
 
 export interface JournalOptions {
-  /** `sync`: every commit is synced before it counts. `interval`: it counts when written, and is synced every intervalMs. */
+  /**
+   * With `sync`, each commit is synced before it is acknowledged. With `interval`, it is acknowledged once written, and
+   * synced within `intervalMs`.
+   */
   readonly durability: 'sync' | 'interval'
   readonly intervalMs: number
-  /** A segment is closed beyond this many bytes or changes. More: fewer spills, more memory and a longer start. */
+  /**
+   * A segment is closed at this many bytes or changes. Larger segments mean fewer flushes, but more memory and a slower
+   * startup.
+   */
   readonly segmentBytesMax: number
   readonly segmentChangesMax: number
-  /** A segment of at least idleChangesMin changes is closed after idleMs without a change: less memory, and a shorter start. */
+  /**
+   * A segment with at least `idleChangesMin` changes is closed after being idle this long, to save memory and startup
+   * time.
+   */
   readonly idleMs: number
   readonly idleChangesMin: number
   /**
-   * A closed segment is spilled after this time, ms, or when another is closed: tasks that end meanwhile are never written to the
-   * index. More: fewer writes of such tasks, more memory and a longer start.
+   * How long a closed segment waits before it is flushed, unless another one closes first. Tasks that finish meanwhile
+   * never reach the index. A longer delay costs memory and startup time.
    */
   readonly restMs: number
-  /** How long a lazy change waits for others to be written with, ms. More: fewer writes, more to repeat after a crash. */
+  /**
+   * How long a change that no caller awaits may wait to share a commit. A longer wait saves writes, but repeats more
+   * work after a crash.
+   */
   readonly lazyMs: number
-  /** How long callers wait on a full disk before they are told, ms. */
+  /** How long callers wait for a blocked store before they get an error. */
   readonly fullPatienceMs: number
 }
 
 interface JournalHost {
-  /** The disk has failed: the engine must stop. Called once. */
+  /** Called once if the storage fails permanently. The engine must stop. */
   failed(error: CarillonError): void
-  /** Callers were told outside of a turn that a write is done: the host ends a turn, as a run may start now. */
+  /** Asks the engine to run its end-of-turn processing after a commit, because runs may now be able to start. */
   requestTurnEnd(): void
 }
 
-/** Blobs of earlier boots are the first segment; a boot's own begin with the second. */
+/** The segment that holds the blobs of earlier boots. This boot's segments follow it. */
 export const ADOPTED_SEGMENT = 1
 
 export interface JournalSegment {
   readonly number: number
   readonly firstSeq: number
   lastSeq: number
-  /** Monotonic ms; of earlier boots -Infinity. */
+  /** The closing time in monotonic ms, or -Infinity for the replayed segment. */
   closedAt: number
   bytes: number
   changes: number
-  /** By range, the last n of this actor up to the end of this segment; set when it is closed. */
+  /** For each range, the number of this actor's last change. It is set when the segment is closed. */
   vector: Float64Array
-  /** In a mesh: the changes of the ranges' states in this segment; set when it is closed. */
+  /** In a mesh, the range states that changed during this segment. It is set when the segment is closed. */
   states: StateChanges | undefined
 }
 
 type AdoptedSegment = Pick<JournalSegment, 'firstSeq' | 'lastSeq' | 'bytes' | 'changes' | 'states'>
 
-/** The bounds of the time of a commit, ms: a sync takes a tenth on a good disk, and seconds on one that fails. */
+/** Histogram buckets for commit latency. A sync takes 0.1 ms on a good disk, and seconds on a failing one. */
 const COMMIT_BOUNDS_MS = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 5000]
 
-/** Called without an error once synced; with STORE_FULL, STORE_UNREACHABLE or STORE_FAILED if that is not known to have happened. */
+/**
+ * Called without an error after the sync. STORE_FULL, STORE_UNREACHABLE or STORE_FAILED means that the change may or
+ * may not be durable.
+ */
 export type AfterSync = (error?: CarillonError) => void
 
 export class Journal {
@@ -83,15 +99,15 @@ export class Journal {
   readonly #options: JournalOptions
   readonly #host: JournalHost
   readonly actor: Actor
-  /** No typed array: what is read from one would be a fraction to V8, and boxed in each record. */
+  /** The last change number of each range. A typed array would yield doubles, which V8 would box in every record. */
   readonly #n: number[]
-  /** In a mesh: called when a segment is closed. */
+  /** In a mesh, captures the changed range states when a segment is closed. */
   readonly #states: (() => StateChanges) | undefined
   #out = new ByteWriter(64 * 1024)
   #spare = new ByteWriter(64 * 1024)
   #entryAt = -1
   #changes = 0
-  /** The number of lazy changes, and until when they wait, monotonic ms. */
+  /** The number of uncommitted lazy changes. `#lazyUntil` is their deadline in monotonic ms. */
   #lazy = 0
   #lazyUntil = 0
   readonly #lazyWake: EarliestTimer
@@ -101,14 +117,14 @@ export class Journal {
   #closed: JournalSegment[] = []
   #waiting: AfterSync[] = []
   #committing: AfterSync[] = []
-  /** When the first of each was called, monotonic ms. */
+  /** When the first callback in `#waiting` and in `#committing` was registered, in monotonic ms. */
   #waitingSince = 0
   #committingSince = 0
   #busy = false
   #dead: CarillonError | undefined
   #patience: Timer | undefined
   #writesWait: CarillonError | undefined
-  /** The write under way is synced. */
+  /** True if the write in flight includes a sync. */
   #isSyncing = false
   #unsynced = false
   #syncTimer: Timer | undefined
@@ -116,7 +132,7 @@ export class Journal {
   #committedAt = 0
   commits = 0
   bytesWritten = 0
-  /** From the start of a commit until it is written, and synced if it is to be. */
+  /** The latency of commits, including the sync if there is one. */
   readonly commitMs = new Buckets(COMMIT_BOUNDS_MS)
 
   constructor(
@@ -144,14 +160,14 @@ export class Journal {
     return this.#segment.number
   }
 
-  /** Bytes of journal that wait for a spill. */
+  /** The size of the journal that has not been flushed to the index. */
   get bytes(): number {
     let sum = this.#segment.bytes
     for (const segment of this.#closed) sum += segment.bytes
     return sum
   }
 
-  /** The number of the last blob that is synced, with all before it. */
+  /** All blobs up to this sequence number are synced. */
   get syncedSeq(): number {
     return this.#syncedSeq
   }
@@ -160,14 +176,14 @@ export class Journal {
     return this.#closed.length
   }
 
-  /** The oldest closed segment, once it may be spilled. */
+  /** The oldest closed segment, or undefined if it is not yet due to be flushed. */
   get oldestRested(): JournalSegment | undefined {
     const [oldest, next] = this.#closed
     if (oldest === undefined || next !== undefined) return oldest
     return this.#clock.monotonic() - oldest.closedAt >= this.#options.restMs ? oldest : undefined
   }
 
-  /** Why writes wait; undefined: they go on. Callers are told after a while. */
+  /** Sets or clears the error that blocks writes. Waiting callers receive it after a timeout. */
   setFull(why: CarillonError | undefined): void {
     const isNew = this.#writesWait === undefined
     this.#writesWait = why
@@ -175,17 +191,17 @@ export class Journal {
     else if (isNew) this.#armPatience()
   }
 
-  /** The n of the range's next change. */
+  /** Returns the number of the range's next change. */
   nextN(range: number): number {
     return (this.#n[range] as number) + 1
   }
 
-  /** The blob that has the latest change, or will have it. */
+  /** The sequence number of the blob with the latest change, which may be uncommitted. */
   get appendedSeq(): number {
     return this.#changes > 0 ? this.#seq : this.#seq - 1
   }
 
-  /** Opens a change of a range: the caller writes its body to the returned writer, then calls end(). */
+  /** Starts a local change. The caller writes its body to the returned writer, and then calls `end`. */
   begin(range: number): ByteWriter {
     invariant(this.#entryAt < 0, 'one change is written at a time')
     const n = (this.#n[range] as number) + 1
@@ -194,7 +210,7 @@ export class Journal {
     return this.#out
   }
 
-  /** Opens a change of another actor, or a batch of them. */
+  /** Starts an entry for another actor's change or batch of changes. */
   beginOther(
     range: number,
     n: number,
@@ -207,7 +223,7 @@ export class Journal {
     return this.#out
   }
 
-  /** Opens an entry that is no change. */
+  /** Starts an entry that is not a change. */
   beginPlain(kind: number, range: number): ByteWriter {
     invariant(this.#entryAt < 0, 'one change is written at a time')
     this.#entryAt = beginEntry(this.#out, kind, range, 0)
@@ -219,12 +235,12 @@ export class Journal {
     this.endEntry()
   }
 
-  /** The open entry from a position on; valid until the next one. */
+  /** Returns the current entry's bytes from `position` on. The view is valid until the next entry starts. */
   viewFrom(position: number): Uint8Array {
     return this.#out.view(position)
   }
 
-  /** Ends the change, and returns its n. */
+  /** Finishes the change and returns its number. */
   end(range: number): number {
     this.endEntry()
     return this.#n[range] as number
@@ -237,7 +253,10 @@ export class Journal {
     this.#changes++
   }
 
-  /** Calls back once everything appended so far is synced; at the next turn if it is already. */
+  /**
+   * Calls back once everything appended so far is synced. If that is already the case, the callback runs in the next
+   * turn.
+   */
   afterSync(callback: AfterSync): void {
     if (this.#dead !== undefined) {
       const error = this.#dead
@@ -248,13 +267,13 @@ export class Journal {
       if (this.#waiting.length === 0) this.#waitingSince = this.#clock.monotonic()
       this.#waiting.push(callback)
     } else if (this.#busy) {
-      // Those that were told already wait anew.
+      // Restart the timeout, because earlier callbacks may already have timed out.
       if (this.#committing.length === 0) this.#committingSince = this.#clock.monotonic()
       this.#committing.push(callback)
     } else this.#clock.defer(() => callback())
   }
 
-  /** A sync is due that neither an earlier write nor the one under way provides. */
+  /** True if a sync was requested, and neither an earlier write nor the write in flight provides it. */
   get #wantsSync(): boolean {
     return this.#syncDue && (this.#busy ? !this.#isSyncing : this.#unsynced)
   }
@@ -277,18 +296,18 @@ export class Journal {
     this.#lazy += this.#changes - before
   }
 
-  /** All pending changes are lazy, and still wait. */
+  /** True if all uncommitted changes are lazy and may keep waiting. */
   get isLazy(): boolean {
     const isAlone = this.#lazy > 0 && this.#lazy === this.#changes
     return isAlone && this.#waiting.length === 0 && this.#clock.monotonic() < this.#lazyUntil
   }
 
-  /** A caller waits for a lazy change: it is written with the next flush. */
+  /** Makes the next `flush` commit the lazy changes, because a caller now awaits one. */
   endLazyWait(): void {
     this.#lazyUntil = Number.NEGATIVE_INFINITY
   }
 
-  /** Starts a commit if there are changes and none is under way. */
+  /** Starts a commit if there are changes and no commit is in flight. */
   flush(): void {
     if (this.#busy || this.#dead !== undefined) return
     if (this.isLazy) return this.#lazyWake.by(this.#lazyUntil)
@@ -319,27 +338,27 @@ export class Journal {
     })
   }
 
-  /** Closes the segment early if no change came for a while. To be called now and then. */
+  /** Closes the segment early if it has been idle. Call this periodically. */
   closeIdle(): void {
     const { idleMs, idleChangesMin } = this.#options
     if (this.#busy || this.#changes > 0 || this.#segment.changes < idleChangesMin) return
     if (this.#clock.monotonic() - this.#committedAt >= idleMs) this.#rotate()
   }
 
-  /** The oldest segment is spilled, and its blobs may be deleted. Returns the first seq that still counts. */
+  /** Removes the oldest segment after it was flushed. `firstSeq` is the new start of the journal. */
   dropOldest(): { segment: JournalSegment; firstSeq: number } {
     const segment = this.#closed.shift()
     invariant(segment !== undefined, 'there is a segment to drop')
     return { segment, firstSeq: segment.lastSeq + 1 }
   }
 
-  /** Blobs of earlier boots that replay has read: a segment like others. */
+  /** Registers the replayed blobs as the oldest closed segment. */
   adopt(segment: AdoptedSegment): void {
     const vector = new Float64Array(this.#n.length)
     this.#closed.unshift({ ...segment, number: ADOPTED_SEGMENT, vector, closedAt: Number.NEGATIVE_INFINITY })
   }
 
-  /** Stops the timers; a write under way goes on. */
+  /** Cancels the timers. A write in flight still completes. */
   stop(): void {
     this.#patience?.cancel()
     this.#syncTimer?.cancel()
@@ -392,7 +411,7 @@ export class Journal {
     this.flush()
   }
 
-  /** The next commit after intervalMs is synced, and with it all earlier ones; an empty one if no change comes. */
+  /** Schedules a sync after `intervalMs`. It is part of the next commit, or an empty write if there are no changes. */
   #armSync(): void {
     this.#unsynced = true
     if (this.#syncTimer !== undefined) return
@@ -419,7 +438,7 @@ export class Journal {
     )
   }
 
-  /** Callers are told fullPatienceMs after the first call that waits for the same commit. */
+  /** Schedules the timeout for blocked writes, measured from the first call that waits for the same commit. */
   #armPatience(): void {
     const now = this.#clock.monotonic()
     const isCommitting = this.#committing.length > 0
@@ -431,7 +450,7 @@ export class Journal {
     })
   }
 
-  /** Callers that have waited for long are told that their change may or may not be kept. */
+  /** Passes an error to the waiting callbacks. Their changes may or may not become durable. */
   #tell(error: CarillonError, all = true): void {
     const callbacks = all ? [...this.#committing, ...this.#waiting] : this.#committing
     this.#committing = []
@@ -464,7 +483,7 @@ function newSegment(number: number, firstSeq: number): JournalSegment {
 
 const NO_BODY = new Uint8Array(0)
 
-/** The refusal of a call whose change waits for the store. */
+/** The error for a call whose change is buffered while the store is blocked. */
 export function notYetWritten(why: CarillonError): CarillonError {
   const kept =
     'The change is buffered in memory and will be written when storage recovers, unless the node stops first. Retrying with the same id or key is safe.'

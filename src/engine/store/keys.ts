@@ -1,26 +1,27 @@
 /**
- * The layout of the store: one ordered key space, cut by the first byte.
+ * The store's key layout. There is one ordered key space, partitioned by the first byte.
  *
- *   m                          meta: store id, boot, where the journal begins (one value)
- *   mr                         there if the next start is to take a new store id
- *   me                         whether the latest boot has ended in order (one value)
- *   ms                         the clients that may have attempts, for the next start (one value)
- *   mf                         the latest freeze of the mesh, if there was one (one value)
- *   mo                         an upper bound of the due times of accepted `inOrder` tasks (one value)
- *   a/<actor>                  actors: index -> (store, boot, start id)
- *   c                          version vector of the index: range -> actor -> n (one value, as of the last spill)
- *   c/<range>                  of a mesh, instead of c: state of a range, as of the last segment that was dropped
- *   q                          requestIds still remembered, as of the last spill (one value)
- *   q/<seq>                    of a mesh, instead of q: requestIds that came up to that blob
- *   j/<seq>                    journal blobs
- *   t/<range>/<id>             task records that outlived their journal segment
- *   d/<range>/<due>/<id>       due index of those: a hint, the record decides
- *   e/<range>/<id>/<instant>   ended runs of a task, but for the last
- *   r/<range>/<id>/<instant>   the last run of a task that has ended, and what the task was, kept for a while
- *   x/<seq>                    journal blobs that were set aside as unreadable by a repair
- *   n/...                      of a node whose store is a database: its credentials (adapters/network/credentials.ts)
- *   g/...                      the stores that agree on who acts for strict tasks (protocols/consensus/group-disk.ts has the layout)
- *   v/...                      views: what membership keeps (protocols/membership/persistence.ts has the layout below the letter)
+ * - `m`: the store ID, the boot number and the start of the journal.
+ * - `mr`: present if the next startup must take a new store ID.
+ * - `me`: whether the latest boot shut down cleanly.
+ * - `ms`: the clients that may be running attempts.
+ * - `mf`: the latest freeze of the mesh.
+ * - `mo`: an upper bound on the due times of accepted `inOrder` tasks.
+ * - `a/<actor>`: the store, boot and start ID of an actor index.
+ * - `c`: the index's version vector as of the last flush (standalone).
+ * - `c/<range>`: a range's state as of the last flushed segment (mesh).
+ * - `q`: the request log as of the last flush (standalone).
+ * - `q/<seq>`: the requests of the segment that ends at that blob (mesh).
+ * - `j/<seq>`: a journal blob.
+ * - `t/<range>/<id>`: a task record that outlived its journal segment.
+ * - `d/<range>/<due>/<id>`: the due-time index. Entries are hints, and the record is authoritative.
+ * - `e/<range>/<id>/<instant>`: a task's finished runs, except the last.
+ * - `r/<range>/<id>/<instant>`: the last run and the details of a finished task.
+ * - `x/<seq>`: a corrupt journal blob that a repair skipped.
+ * - `h...`: the run history (history/past-run.ts).
+ * - `n/...`: the credentials of a node whose store is a database (adapters/network/credentials.ts).
+ * - `g/...`: Raft state (protocols/consensus/group-disk.ts).
+ * - `v/...`: membership state (protocols/membership/persistence.ts).
  */
 
 import { putF64 } from '../../lib/bytes.ts'
@@ -44,7 +45,7 @@ export function journalKey(seq: number): Uint8Array {
   return numbered(J, seq)
 }
 
-/** The requestIds of the segment that ended with this blob. */
+/** The key for the requests of the segment that ends at blob `seq`. */
 export function requestsKey(seq: number): Uint8Array {
   return numbered(0x71, seq)
 }
@@ -53,12 +54,12 @@ export function stateKey(range: number): Uint8Array {
   return ranged(0x63, range)
 }
 
-/** Without CONTEXT_KEY, which is shorter. */
+/** The key range of all range states. It excludes INDEX_VECTOR_KEY, which has the same first byte. */
 export function allStates(): { gte: Uint8Array; lt: Uint8Array } {
   return { gte: Uint8Array.of(0x63, 0), lt: Uint8Array.of(0x64) }
 }
 
-/** All keys of a range under a letter. */
+/** The key range of one hash range under a prefix letter. */
 export function allOfRange(
   letter: 't' | 'd' | 'e' | 'r',
   range: number,
@@ -85,7 +86,7 @@ export function allOf(letter: 'a' | 'c' | 'd' | 'e' | 'j' | 'q' | 'r' | 't' | 'x
   return { gte: Uint8Array.of(code), lt: Uint8Array.of(code + 1) }
 }
 
-/** The number in a journal, actor or set-aside key. */
+/** Decodes the number in a journal, actor or corrupt-blob key. */
 export function numberOf(key: Uint8Array): number {
   let value = 0
   for (let i = 1; i < 8; i++) value = value * 256 + (key[i] as number)
@@ -125,7 +126,7 @@ export function dueIdOf(key: Uint8Array): string {
   return asciiFrom(key, 11, key.length)
 }
 
-/** Ended runs: `e` for earlier ones of a task, `r` for its last. */
+/** The key of a finished run. The prefix is `r` for a task's last run, and `e` for earlier runs. */
 export function endedKey(recurring: boolean, range: number, id: string, instant: number): Uint8Array {
   const key = new Uint8Array(3 + id.length + 1 + 8)
   key[0] = recurring ? E : R

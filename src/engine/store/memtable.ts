@@ -1,12 +1,12 @@
 /**
- * The records in memory:
+ * Holds the task records that are in memory. There are four kinds:
  *
- *   live        a task in its id's own range, found by id
- *   outbox      live, in another range: a follow-up that waits in the range of its run
- *   ended       in a mesh: a record that stays until all stores have its end
- *   tombstones  dropped, while the index still has it: until the next spill deletes it there
+ * - A live record is an active task in the range that its ID hashes to.
+ * - An outbox record is a follow-up for another range. It waits in the range of the run that created it.
+ * - An ended record is a finished task that is retained until all replicas know that it finished.
+ * - A tombstone is a dropped record that a flush has yet to delete from the index.
  *
- * Without a mesh there are only live records and tombstones, and ranges are not tracked.
+ * A standalone store has only live records and tombstones, and does not group them by range.
  */
 
 import { invariant } from '../../errors.ts'
@@ -18,13 +18,13 @@ import { isStaged } from '../../model/task/staged.ts'
 
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
-  /** The outbox included. */
+  /** The live records, including the outbox. */
   readonly live: SlotList<TaskRecord<R>>
   readonly outbox: Map<string, TaskRecord<R>>
   /** Live records of the strict commit protocol (model/task/staged.ts). */
   readonly staged: Set<TaskRecord<R>>
   readonly ended: EndedList<R>
-  /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
+  /** Live records whose finished runs or old versions can be pruned once all replicas have them. */
   readonly toPrune: Set<TaskRecord<R>>
 }
 
@@ -48,7 +48,7 @@ class Ended<R extends Run> implements EndedEntry<R> {
 interface MemtableOptions {
   readonly ranges: number
   readonly replicated: boolean
-  /** How long an ended record is kept for stores that lack its end, ms. */
+  /** How long a finished record is retained for replicas that have not seen it finish. */
   readonly endedKeepMs: number
 }
 
@@ -57,10 +57,10 @@ export class Memtable<R extends Run> {
   readonly live = new ChurnMap<string, TaskRecord<R>>()
   readonly tombstones = new Map<string, TaskRecord<R>>()
   readonly #ranges = new RecentMap<number, RangeRecords<R>>()
-  /** In the order in which they ended here. */
+  /** The finished records, in the order in which they finished on this replica. */
   readonly #ended = new SlotList<EndedEntry<R>>()
   #outboxCount = 0
-  /** A mesh asks for the range of one id several times in a row. That of no text is 0. */
+  /** Caches the last hashed ID, which is often requested several times in a row. The empty string hashes to range 0. */
   #hashedId = ''
   #hashedRange = 0
   endedBytes = 0
@@ -77,7 +77,7 @@ export class Memtable<R extends Run> {
     return this.options.replicated
   }
 
-  /** `known`: the range, or -1. */
+  /** Returns the range of an ID. A caller that already knows the range can pass it to prime the cache. */
   rangeOf(id: string, known = -1): number {
     if (known >= 0) {
       this.#hashedId = id
@@ -122,14 +122,17 @@ export class Memtable<R extends Run> {
     return this.tombstones.get(this.isOutbox(range, id) ? outboxKey(range, id) : id)
   }
 
-  /** True if this very record is in memory, live or ended. */
+  /** Whether this exact object is in the memtable, as a live or finished record. */
   has(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return !record.gone
     const records = this.#ranges.get(record.range)
     return records !== undefined && (records.live.has(record) || records.ended.has(record))
   }
 
-  /** Puts a record where its state says; no other of its id is in its range. `isRead`: the index has it as it is. */
+  /**
+   * Files a record according to its state. Its range must not have another record with the same ID. `matchesIndex`
+   * means that the record was just read from the index.
+   */
   put(record: TaskRecord<R>, isRead = false): void {
     if (!this.options.replicated) {
       this.live.set(record.id, record)
@@ -155,7 +158,7 @@ export class Memtable<R extends Run> {
     } else this.live.set(record.id, record)
   }
 
-  /** Removes a record from the live and ended ones. */
+  /** Removes a live or finished record. */
   remove(record: TaskRecord<R>): void {
     if (!this.options.replicated) {
       if (this.live.get(record.id) === record) this.live.delete(record.id)
@@ -167,7 +170,7 @@ export class Memtable<R extends Run> {
     if (records.live.size === 0 && records.ended.size === 0) this.#ranges.delete(record.range)
   }
 
-  /** Notes a record of which something may be pruned when all stores have it. */
+  /** Marks the record for pruning once all replicas have its changes. */
   prunes(record: TaskRecord<R>): void {
     if (!record.gone && record.isPrunable) this.#records(record.range).toPrune.add(record)
   }
@@ -179,14 +182,14 @@ export class Memtable<R extends Run> {
     return record.outbox || isStaged(record.definition)
   }
 
-  /** The instant of the record's entry in the due index. */
+  /** Returns the timestamp of the record's entry in the due-time index. */
   dueOf(record: TaskRecord<R>): number {
     if (!this.options.replicated) return record.dueAt
     if (hasEnded(record)) return endOf(record) + this.options.endedKeepMs
     return record.outbox ? 0 : record.dueAt
   }
 
-  /** Ended records, those that ended here first. */
+  /** Returns the finished records, oldest first. */
   ended(): Iterable<EndedEntry<R>> {
     return this.#ended.values()
   }
@@ -206,7 +209,7 @@ export class Memtable<R extends Run> {
     return records
   }
 
-  /** `gone` says whether the record is among the ended or the live ones. */
+  /** Removes the record from the finished or the live collections, depending on `record.gone`. */
   #takeOut(records: RangeRecords<R>, record: TaskRecord<R>): void {
     if (!(record.gone ? records.ended : records.live).delete(record)) return
     const { id } = record
@@ -233,7 +236,7 @@ export class Memtable<R extends Run> {
   }
 }
 
-/** Items in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
+/** A list in insertion order. Each item stores its own index, so adding and removing need no lookup. */
 class SlotList<T extends { slot: number }> {
   #slots: Array<T | undefined> = []
   size = 0
@@ -260,13 +263,13 @@ class SlotList<T extends { slot: number }> {
     return true
   }
 
-  /** As they are now. */
+  /** Returns a copy of the current items. */
   values(): T[] {
     return this.#slots.filter(item => item !== undefined)
   }
 }
 
-/** The ended records of a range: most go unasked for. */
+/** The finished records of a range. They are indexed by ID lazily, because most are never looked up. */
 class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
   readonly #index = new LazyIndex(() => this.values())
 
@@ -287,34 +290,35 @@ class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
   }
 }
 
-/** Beyond as many as are taken. */
+/** A list is compacted when its empty slots outnumber its items by more than this. */
 const EMPTY_SLOTS_MAX = 256
 
-/** About the size of a record, and of a run, besides their bytes. */
+/** The approximate memory overhead of a record and of a run, excluding their encoded data. */
 const RECORD_BYTES = 400
 const RUN_BYTES = 200
 
-/** No id has a character below the blank. */
+/** The key cannot collide with a task ID, because IDs contain no control characters. */
 function outboxKey(range: number, id: string): string {
   return `${range}\u0001${id}`
 }
 
-/** When a record ended, by its own fields: the same on every store. */
+/** Derives the end time from the record's own fields, so that all replicas agree on it. */
 function endOf(record: TaskRecord): number {
-  // A stamp is in microseconds.
+  // Hybrid logical clock values are in microseconds.
   const stamp = Math.max(record.hlc, record.cancelVersion?.hlc ?? NOT_YET) / 1000
   let at = Math.max(record.life, Math.floor(stamp))
   for (const run of record.runs) if (run.endedAt > at) at = run.endedAt
   return Math.min(at, NEVER)
 }
 
-// --- Records whose latest state is only in the journal, by the oldest segment with a change of theirs: the spill of that segment has
-// to write them. A doubly linked list through the records, so that a task that ends young leaves it in O(1) and without garbage.
+// --- Tracks the records whose latest state is only in the journal. They are grouped by the oldest segment that changed
+// them, because that segment's flush must write them. Each group is an intrusive doubly linked list, so removal is O(1)
+// and creates no garbage.
 
 export class UnspilledRecords<R extends Run> {
   readonly #heads = new Map<number, TaskRecord<R>>()
 
-  /** Notes that the record has a change in this segment, unless an older one or the same is noted. */
+  /** Adds the record to this segment's list, unless it is already listed for the same or an older segment. */
   add(record: TaskRecord<R>, segment: number): void {
     if (record.segment !== 0 && record.segment <= segment) return
     this.remove(record)

@@ -1,6 +1,7 @@
 /**
- * The store as the replication uses it: it applies other stores' changes, at once or later (deferred-changes.ts), adopts copied records, deletes ranges,
- * and keeps ended records until all stores have their end. Everything is journaled first.
+ * The task store's interface to replication. It applies remote changes immediately or later (deferred-changes.ts),
+ * merges copied records, deletes ranges, and retains finished records until all replicas know that they finished. Every
+ * operation is journaled first.
  */
 
 import { invariant, isPassing, storeFailed } from '../../errors.ts'
@@ -52,23 +53,26 @@ interface MeshRecordsOptions {
   readonly history: HistoryOptions
 }
 
-/** A store of a mesh tells of what other stores have done to it. */
+/** Callbacks through which the store notifies the engine of replicated changes. */
 export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
-  /** The record has left memory: the index has it, or it is gone. */
+  /** Called when a record leaves memory, because it was flushed to the index or deleted. */
   evicted(record: TaskRecord<R>): void
   failed(error: unknown): void
-  /** Work went on outside of a turn: the host ends one. */
+  /** Asks the engine to run its end-of-turn processing after asynchronous work. */
   requestTurnEnd(): void
-  /** A change of another store, or a copied record, was applied. */
+  /** Called after a remote change or a copied record was applied. */
   applied?(applied: Applied<R>): void
   published?(published: Published<R>): void
-  /** A deferred change, which counts as applied, can't be read. */
+  /** Called when a deferred change cannot be decoded. The version vector already counts it as applied. */
   unreadable?(range: number, actor: number, n: number): void
-  /** A task of that life has no record any more: an id that is made again gets a greater life. */
+  /** Called when a record of generation `life` is dropped. A recreated ID must get a higher generation. */
   dropped?(range: number, life: number): void
-  /** The record was dropped, as a copy shows that its task has ended. */
+  /** Called when a record is dropped because a range copy shows that its task has finished. */
   endedElsewhere?(record: TaskRecord<R>): void
-  /** The other side of a partition may create a task again without any replica of this side: cancels and the ends of children have to be remembered. */
+  /**
+   * Whether cancelled tasks and finished children must be retained. The other side of a partition could recreate them
+   * without reaching any replica on this side.
+   */
   keepsEnds?(): boolean
   /** Some members do not store every range, so a later partition may leave one side without any replica. */
   hasSpares?(): boolean
@@ -81,7 +85,7 @@ export interface Published<R extends Run> extends Applied<R> {
   readonly change: Change
   /** The change has created the record. */
   readonly isNew: boolean
-  /** The history has stored an ended run of the change, instead of only counting it. */
+  /** True if the run history stored a finished run from this change, instead of only counting it. */
   readonly hasPastRun: boolean
   /** Undefined if the change was proposed in an earlier epoch. */
   readonly draft: TaskRecord<R> | undefined
@@ -99,19 +103,30 @@ interface MeshRecordsParts<R extends Run> {
   readonly reader: IndexReader<R>
   readonly clock: Clock
   readonly host: MeshRecordsHost<R>
-  /** Lets a record leave memory unless it is held. */
+  /** Evicts a record from memory unless it is still in use. */
   readonly release: (record: TaskRecord<R>) => void
 }
 
-/** Old ended records are searched for after this share of the time that they are kept. */
+/** The interval between sweeps for expired finished records, as a fraction of their retention time. */
 const SWEEP_SHARE = 1 / 1000
-/** Deferred changes older than this are applied, ms: they are of tasks that live on, and minutes of them would fill the memory. */
+/**
+ * Deferred changes older than this may be applied. They belong to long-lived tasks and would otherwise fill the memory.
+ */
 const WAIT_MS = 1000
-/** A range's old changes are applied once the first has waited so long, ms. Shorter: more often; longer: more at once. */
+/**
+ * A range's deferred changes are applied once the oldest has waited this long. A longer wait means fewer, larger
+ * batches.
+ */
 const WAIT_MS_MAX = 1500
-/** With those that have waited so long, younger ones up to this number. More: fewer reads of the disk, and due runs wait for longer. */
+/**
+ * A batch of overdue changes is filled up to this size with newer ones. A larger batch saves disk reads but delays due
+ * runs.
+ */
 const EARLY_MAX = 64
-/** Runs of finished tasks are read this often, ms: of a busy handler only the newest are needed. */
+/**
+ * How often the runs of deferred, finished tasks are decoded. Waiting saves work, because only a handler's newest runs
+ * are retained.
+ */
 const SETTLE_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
 const BYTES_MAX = 64 * 1024 * 1024
@@ -127,13 +142,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly drafts: Drafts<R>
   readonly #actors: Actors
   readonly #makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
-  /** Copies of definitions. Records that live long leave memory, and are read again with bytes of their own. */
+  /**
+   * Pooled buffers for copies of definitions. Long-lived records do not pin the pool, because they are evicted and
+   * later reloaded.
+   */
   readonly #copies = new CopyBuffers(4 * 1024)
   readonly #deferred = new DeferredChanges()
   readonly #finishedRuns: FinishedRuns
-  /** By range: records are being read for the next deferred changes. */
+  /** For each range, the pending read of the records that its next deferred changes need. */
   readonly #applying = new Map<number, Promise<void>>()
-  /** By range: the version vector that all stores have, as last reported. */
+  /** For each range, the latest version vector that all replicas are known to cover. */
   readonly #stable = new Map<number, VersionVector>()
   readonly #withKeptEnds = new Set<number>()
   #settleAt = NONE
@@ -153,7 +171,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax)
   }
 
-  /** The store is about to be closed: nothing is read any more, and reads under way call back no more. */
+  /** Prevents new reads and suppresses the callbacks of pending reads, before the store is closed. */
   stop(): void {
     this.#isStopped = true
   }
@@ -162,7 +180,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#parts.journal.isLazy
   }
 
-  /** With a full disk the changes are written later: until then nothing is called back. */
+  /** Calls `done` once the journal is synced. If the disk is full, this keeps waiting until the write succeeds. */
   afterSync(done: () => void): void {
     const { journal, host } = this.#parts
     journal.syncNext()
@@ -178,13 +196,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#actors.nameOf(actor)
   }
 
-  // --- this store's own changes
+  // --- local changes
 
   mintActor(range: number): number {
     return this.#parts.changes.mintActor(range)
   }
 
-  /** A further actor of this process. */
+  /** Creates an additional actor for this process. */
   newActor(): number {
     return this.#parts.changes.newActor()
   }
@@ -225,7 +243,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     })
   }
 
-  /** Puts a new record in its place, before it is journaled. */
+  /** Inserts a new record into the memtable, before its creation is journaled. */
   place(record: TaskRecord<R>): void {
     this.#fold.replace(record)
   }
@@ -241,7 +259,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * After the end was journaled: brings the record to the state that other stores come to, and keeps it until all have its end.
+   * Call this after journaling the end of a task. It gives the record the same state that other replicas will compute,
+   * and retains the record until they all have the change.
    */
   ended(record: TaskRecord<R>, update: Update<R>): void {
     const { memory, history } = this.#parts
@@ -256,7 +275,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       }
     }
     record.ended = true
-    // With a last run its earlier ones stay for a while (History.add).
+    // If the task ended with a run, its earlier runs are retained along with that run (History.add).
     if (record.kept.length > 0 && (update.runs?.length ?? 0) === 0) {
       history.removeRecurring(record)
       record.kept = []
@@ -268,8 +287,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * A one-shot that only this boot has written needs no ended record after its run. That end is journaled as on a store without a mesh:
-   * without times, which a replay takes for its drop.
+   * Whether the record can be dropped as soon as its run ends. That holds for a one-off task that only this boot has
+   * written. As on a standalone node, the end is journaled without a schedule position, which replay interprets as a
+   * deletion.
    */
   isOverAtOnce(record: TaskRecord<R>): boolean {
     const { range, id, definition, pastDots, kept } = record
@@ -278,7 +298,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredOf(range, id)
   }
 
-  /** After such an end was journaled. */
+  /** Drops a record that passed `canDropImmediately`, after its end was journaled. */
   over(record: TaskRecord<R>, run: R): void {
     run.n = record.dotN
     record.ended = true
@@ -302,14 +322,17 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#parts.requests.learn(caller, number, at, answer, { range, actor, n })
   }
 
-  // --- what others wrote
+  // --- remote changes
 
-  /** The id of a change's task. Throws CorruptBytes. */
+  /** Returns the task ID of an encoded change. Throws CorruptBytes. */
   idOf(bytes: Uint8Array): string {
     return changeIdOf(new ByteReader(bytes))
   }
 
-  /** Journals another actor's change, and applies it. Throws CorruptBytes; then nothing has happened. */
+  /**
+   * Journals and applies another actor's change. Throws CorruptBytes without changing anything if the bytes are
+   * malformed.
+   */
   apply(range: number, actor: number, n: number, bytes: Uint8Array): void {
     const { journal } = this.#parts
     const change = this.#read(bytes)
@@ -335,7 +358,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   /** Notifies the host of an applied change, and of the record that the change reinstates. */
   #report(range: number, change: Change, applied: Applied<R>, segment: number): void {
     const { host, history } = this.#parts
-    // The merge ignores the runs of a superseded generation, so only other stores have them in their history.
+    // The merge ignores the runs of a superseded generation, so only other replicas have them in their history.
     if (applied.record === undefined && change.runs.some(({ state }) => isRunEnd(state)))
       history.past?.incomplete(range)
     host.applied?.(applied)
@@ -346,7 +369,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   #read(bytes: Uint8Array, known?: Definition): Change {
-    // A record refers to the bytes of its definition and of its results: these must not keep a whole frame in memory.
+    // Copy the definition and the results. The record references these bytes, and would otherwise keep the whole frame
+    // in memory.
     const isCopied = known === undefined && definesTask(bytes)
     const change: Change = readChange(
       new ByteReader(isCopied ? this.#copies.of(bytes) : bytes),
@@ -357,12 +381,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return change
   }
 
-  /** True once after a task was created here again that may have ended (Fold.recreated). */
+  /** Returns and clears the flag that says that the range's replicas must compare their records (Fold.recreated). */
   takeRecreated(range: number): boolean {
     return this.#fold.recreated.delete(range)
   }
 
-  /** Journals a copied record, and merges it with the one that is here. Throws CorruptBytes, as apply does. */
+  /** Journals a copied record and merges it into the local record. Throws CorruptBytes without changing anything. */
   adopt(range: number, bytes: Uint8Array, copy?: CopyVectors): void {
     const { journal, host } = this.#parts
     const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
@@ -380,19 +404,19 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return applied
   }
 
-  /** Adds the requests of a copy. Throws CorruptBytes. */
+  /** Stores the request log entries that arrive with a range copy. Throws CorruptBytes. */
   adoptExtras(range: number, bytes: Uint8Array): void {
     const { journal, requests, clock } = this.#parts
     const extras = decodeExtras(range, bytes, this.#actors)
     journal.append(ENTRY.extras, range, bytes)
     learnExtras(requests, extras, clock.now())
-    // They come with the last part of a copy.
+    // The requests arrive with the last chunk of the copy, so the run history can be fetched now.
     this.#parts.history.past?.incomplete(range)
   }
 
-  // --- changes that are applied later
+  // --- deferred changes
 
-  /** Some of the range is neither in records nor in the history yet. */
+  /** Whether the range has changes that have not reached its records or the history yet. */
   hasDeferred(range: number): boolean {
     return this.#deferred.has(range) || this.#finishedRuns.has(range)
   }
@@ -413,14 +437,17 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * The task has journaled changes that are not in its record yet. If the record were dropped now, a replay would take these for
-   * older than the drop.
+   * Whether the task has journaled changes that its record lacks. The record must not be dropped then, because replay
+   * would apply those changes before the drop.
    */
   #hasDeferredOf(range: number, id: string): boolean {
     return this.#deferred.has(range) && this.#deferred.ids(range).has(id)
   }
 
-  /** To be called each second, and more often while changes come: too many at once would delay due runs. */
+  /**
+   * Applies overdue deferred changes. Call this every second, and more often while changes arrive, because a large
+   * batch would delay due runs.
+   */
   applyOld(): void {
     const now = this.#parts.clock.monotonic()
     if (now >= this.#settleAt) {
@@ -434,7 +461,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     }
   }
 
-  /** True if no deferred change lies in that segment of the journal or an older one; else applying them begins. */
+  /**
+   * Returns true if this journal segment and all older ones have no deferred changes. Otherwise starts applying them.
+   */
   isSegmentApplied(segment: number): boolean {
     this.#finishedRuns.addToHistory()
     for (const range of this.#deferred.old(NONE, segment)) this.#beginToApply(range, NONE, segment)
@@ -451,8 +480,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * Applies the deferred changes of a range that came up to a time, by default now, or lie in a segment; later ones do not
-   * prolong the wait. Undefined: done.
+   * Applies the range's deferred changes that arrived by `before` or were journaled up to `segment`. Later changes do
+   * not extend the wait. Returns undefined if the work finished synchronously.
    */
   applyDue(range: number, before = this.#parts.clock.monotonic(), segment = NONE): Promise<void> | undefined {
     if (this.#finishedRuns.has(range)) this.#finishedRuns.addToHistory()
@@ -476,7 +505,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     readable(() => this.#deferred.skipStaged(range, id => !this.hasRecord(range, id)))
   }
 
-  /** Meanwhile some changes may have left, and others have come whose records were not read. */
+  /** Applies the changes whose records were just loaded. The queue may have changed during the read. */
   #applyRead(range: number, ids: ReadonlySet<string>): void {
     const waiting = this.#deferred.of(range)
     const end = waiting.findIndex(each => !idsOf(each).every(id => ids.has(id)))
@@ -498,9 +527,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (stable !== undefined) this.#dropStable(range, stable)
   }
 
-  // --- what is dropped
+  // --- dropping records
 
-  /** Every store of the range has everything in the version vector: tasks that have finished by then need no record. */
+  /** Called when all replicas of the range cover `vector`. Tasks that finished within it no longer need a record. */
   stable(range: number, vector: VersionVector): void {
     const { reader, host } = this.#parts
     this.#stable.set(range, vector)
@@ -517,10 +546,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#dropStable(range, vector)
   }
 
-  /** Notes the request and the run of a finished task. Returns its life. */
+  /** Records the request and the run of a finished task, and returns the task's generation. */
   #finish(task: DeferredTask, now: number): number {
     const read = readable(() => readMade(task.made()))
-    // The task has ended on every store: unreadable details are not needed.
+    // The task has finished on every replica, so unreadable details can be ignored.
     if (read === undefined) return NONE
     const { life, request } = read
     const dot = { range: task.range, actor: task.madeIn?.actor as number, n: task.madeN }
@@ -529,7 +558,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return life
   }
 
-  /** Drops all records of a range at once, but not its requests; the spiller clears the index before it writes any later record. */
+  /**
+   * Drops all records of a range, but keeps its requests. The next flush clears the range in the index before it writes
+   * any newer record.
+   */
   deleteRecords(range: number): void {
     const { journal, clearing, history, host } = this.#parts
     this.#finishedRuns.addToHistory()
@@ -543,7 +575,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     for (const record of this.#fold.deleteRange(range)) host.evicted(record)
   }
 
-  /** Drops a record that has ended, as a copy shows. */
+  /** Drops a record because a range copy shows that its task has finished. */
   drop(range: number, id: string): void {
     const { memory, host } = this.#parts
     const record = memory.find(range, id)
@@ -565,7 +597,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#fold.drop(record, journal.segment)
   }
 
-  /** All stores have what the version vector covers: drops ended records whose dots are all in it, and prunes the others. */
+  /**
+   * Drops the finished records and prunes the active records whose changes all replicas have, according to `vector`.
+   */
   #dropStable(range: number, vector: VersionVector): void {
     const { memory, host, release } = this.#parts
     const records = memory.range(range)
@@ -602,7 +636,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     }
   }
 
-  /** Drops ended records that are old, or too many, though some stores may lack their end. To be called often. */
+  /**
+   * Drops finished records that exceed the age or size limit, even if some replicas have not seen them finish. Call
+   * this frequently.
+   */
   sweepEnded(now: number): void {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
@@ -641,9 +678,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#parts.journal.append(ENTRY.stateDeleted, range)
   }
 
-  // --- what others ask
+  // --- reads for replication
 
-  /** Loads records of a range after its deferred changes are applied; undefined: they are in memory. */
+  /** Applies the range's deferred changes, then loads the records. Returns undefined if they are already in memory. */
   loadIn(range: number, ids: readonly string[]): Promise<void> | undefined {
     const { reader } = this.#parts
     const applying = this.applyDue(range)
@@ -693,7 +730,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     })
   }
 
-  /** Goes on in a turn of its own, unless the store has stopped meanwhile. */
+  /** Calls `done` in a new turn when the read completes, unless the store has stopped. */
   afterRead<T>(reading: Promise<T>, done: (value: T) => void): void {
     const { host } = this.#parts
     reading
@@ -706,7 +743,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#parts.memory.find(range, id) !== undefined
   }
 
-  /** The ended records of a range in memory. */
+  /** Returns the range's finished records that are in memory. */
   endedIn(range: number): TaskRecord<R>[] {
     return this.#parts.memory.range(range)?.ended.values() ?? []
   }
@@ -716,7 +753,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return headOf(decodeCopy<Run>(bytes, range, plainRun, this.#actors))
   }
 
-  /** A record in memory as bytes for other stores. */
+  /** Encodes an in-memory record for another replica. */
   encodeRecord(range: number, id: string): Uint8Array | undefined {
     this.#parts.host.beforeCopy?.(range, id)
     const record = this.#parts.memory.find(range, id)
@@ -727,7 +764,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#parts.requests.encodeExtras(range, this.#actors)
   }
 
-  /** The same text for equal records, whatever the order of their changes. */
+  /**
+   * Returns a string that is identical for equal records, regardless of the order in which their changes were applied.
+   */
   canonical(record: TaskRecord<R>, prunes = false): string {
     return canonical(record, this.#actors, prunes)
   }

@@ -1,10 +1,11 @@
 /**
- * Requests of a mesh, by requestId. Each has the dot of its change, since a repeated request is answered when enough stores have
- * confirmed that change. They are learned from own changes, other stores' changes and copied records; those of
- * dropped tasks come with copies.
+ * The request log of a mesh member, which deduplicates requests by requestId. Each entry has the dot (the ID) of its
+ * change, because the response to a retry must wait until enough replicas have confirmed that change. Entries come from
+ * local changes, remote changes and range copies.
  *
- * The rules of remembering and refusing are those of request-log.ts, and what a store remembered before it joined a mesh is asked
- * after its own. On disk there is a value for each dropped segment, deleted when its newest request is older than the window.
+ * The rules for expiry and rejection are those of request-log.ts. The log from before the store joined the mesh serves
+ * as a fallback. Each flushed journal segment adds one value on disk, which is deleted after its newest request has
+ * expired.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../../lib/bytes.ts'
@@ -40,13 +41,13 @@ interface MeshClientSession {
   mark: number
   forgotten: number
   seenAt: number
-  /** Requests that only created a task, without an answer of their own. */
+  /** The requests that only created a task, and need no stored response. */
   readonly spans: RequestSpans
-  /** The others, in order of arrival. */
+  /** All other requests, in order of arrival. */
   readonly entries: Map<number, RememberedRequest>
 }
 
-/** An entry on disk: n, at, answer, [range, actor, n]. */
+/** The stored form of a request. The dot is [range, actor, n]. */
 type Stored = [n: number, at: number, answer: string | null, dot: [number, number, number] | null]
 type StoredSpan = [from: number, to: number, at: number, range: number, actor: number, dotN: number]
 type StoredCaller = [
@@ -55,18 +56,18 @@ type StoredCaller = [
   forgotten: number,
   seenAt: number,
   entries: Stored[],
-  /** Missing in earlier versions. */
+  /** Older versions do not write this element. */
   spans?: StoredSpan[],
 ]
 
 const ANSWER_BYTES_MAX = 4096
-/** Longer spans can't come from a copy. */
+/** A range copy with a longer span is rejected as corrupt. */
 const SPAN_MAX = 1_000_000
 /** Format 2 has one request in each entry. */
 const EXTRAS_FORMAT = 3
-/** Bytes of one entry of a copy besides its answer. */
+/** The minimum encoded size of a request in a range copy, excluding its response. */
 const EXTRA_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
-/** A copy has the marks of so many callers: those seen last. */
+/** A range copy includes the watermarks of this many most recently seen callers. */
 const MARKS_MAX = 10_000
 const MARK_BYTES_MIN = CALLER_BYTES + 1
 const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 2 * ANSWER_BYTES_MAX
@@ -74,13 +75,13 @@ const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 
 export class MeshRequests implements Requests {
   readonly #windowMs: number
   readonly #callers = new RecentMap<string, MeshClientSession>()
-  /** Learned since the last value was written. */
+  /** The requests recorded since the last flush. */
   #unstored: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
   #touched = new Set<MeshClientSession>()
   /** Values on disk, oldest first. */
   #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
-  /** From the time before the store joined a mesh. */
+  /** The request log from before the store joined a mesh. */
   #alone: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
   /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
@@ -144,7 +145,7 @@ export class MeshRequests implements Requests {
     }
   }
 
-  /** Adds a request, unless it is known: its first change counts. */
+  /** Records a request. If the request is already known, its first change stays authoritative. */
   learn(
     caller: string,
     n: number,
@@ -212,9 +213,9 @@ export class MeshRequests implements Requests {
     }
   }
 
-  // --- the disk
+  // --- persistence
 
-  /** Reads the values at the start; seq 0 is that of a store without a mesh. Throws STORE_CORRUPT. */
+  /** Loads one stored value at startup. A `seq` of 0 denotes the log of a standalone store. Throws STORE_CORRUPT. */
   readValue(seq: number, bytes: Uint8Array, now: number): void {
     if (seq === 0) {
       const log = new RequestLog(this.#windowMs)
@@ -252,7 +253,10 @@ export class MeshRequests implements Requests {
     this.#touched.clear()
   }
 
-  /** For the last batch of a segment that ends with this blob: new requests, and the deletion of old values. */
+  /**
+   * Returns the operations that store new requests and delete expired values, for the flush of the segment that ends at
+   * blob `seq`.
+   */
   takeOps(seq: number, now: number): StoreOp[] {
     const ops: StoreOp[] = []
     const byCaller = new Map<
@@ -285,7 +289,8 @@ export class MeshRequests implements Requests {
       ops.push({ type: 'put', key: requestsKey(seq), value: sealJson(stored) })
       this.#values.push({ seq, newestAt: now })
     }
-    // A caller is remembered longer than its requests: a newer value says how far they were forgotten, if it came again since.
+    // Callers are retained longer than their requests. If a caller has been active since, a newer value records which
+    // of its requests expired.
     const before = now - CALLER_WINDOWS * this.#windowMs
     for (const { seq: old, newestAt } of this.#values)
       if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
@@ -297,9 +302,9 @@ export class MeshRequests implements Requests {
     return ops
   }
 
-  // --- copies
+  // --- range copies
 
-  /** The requests that a copy of a range brings, the newest first if there are too many. */
+  /** Encodes a range's requests for a range copy. If they exceed the size limit, the oldest are omitted. */
   encodeExtras(range: number, actors: Actors): Uint8Array {
     const requests: Extra[] = []
     for (const { name, entries, spans } of this.#callers.values()) {
@@ -328,7 +333,8 @@ export class MeshRequests implements Requests {
     }
     const head = new ByteWriter()
     head.u8(EXTRAS_FORMAT)
-    // Answered requests are not remembered one by one: the caller's mark refuses late repetitions.
+    // Requests whose responses were received are not listed. The caller's watermark is enough to reject late
+    // duplicates.
     const marked = [...this.#callers.values()].filter(({ mark }) => mark > 0)
     const marks = marked.sort((a, b) => b.seenAt - a.seenAt).slice(0, MARKS_MAX)
     head.varuint(marks.length)
@@ -358,7 +364,7 @@ function isRepetition(first: Pick<RequestDot, 'range' | 'actor'>, dot: RequestDo
   return dot !== undefined && dot.actor !== first.actor && dot.range === first.range
 }
 
-/** Most callers have none. */
+/** Looks up an individually stored request. Most callers have none, so the size is checked first. */
 function entryOf(caller: MeshClientSession | undefined, n: number): RememberedRequest | undefined {
   return caller === undefined || caller.entries.size === 0 ? undefined : caller.entries.get(n)
 }
@@ -394,7 +400,9 @@ function areNumbers(values: readonly unknown[]): boolean {
   return values.every(value => typeof value === 'number')
 }
 
-/** Requests that come with a copy: `count` from `n` on; their changes are consecutive from `dot` on. */
+/**
+ * `count` consecutive requests in a range copy, starting at `n`. Their changes are consecutive too, starting at `dot`.
+ */
 interface Extra {
   readonly caller: string
   readonly n: number
@@ -404,10 +412,10 @@ interface Extra {
   readonly dot: RequestDot
 }
 
-/** The requests that a copy of a range brings. */
+/** The part of the request log that is sent with a range copy. */
 export interface Extras {
   readonly requests: readonly Extra[]
-  /** By caller: all its requests below this number have been answered. */
+  /** Each caller's watermark. The caller has received responses to all requests below it. */
   readonly marks: ReadonlyMap<string, number>
 }
 
@@ -441,7 +449,7 @@ export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): 
   return { requests, marks }
 }
 
-/** Remembers the requests that came with a copy. */
+/** Adds the requests from a range copy to the request log. */
 export function learnExtras(requests: Requests, { requests: known, marks }: Extras, now: number): void {
   for (const { caller, n, count, at, answer, dot } of known)
     for (let i = 0; i < count; i++)
@@ -449,24 +457,24 @@ export function learnExtras(requests: Requests, { requests: known, marks }: Extr
   for (const [caller, mark] of marks) requests.raiseMark(caller, mark, now)
 }
 
-// --- Requests of one caller that each created a task, without another answer: most requests are of this kind, and are remembered for
-// a minute. Those that came together have consecutive numbers, and so have their changes: such a span is remembered as one.
+// --- Request spans. Most requests only create a task. When they arrive together, both their request numbers and their
+// change numbers are consecutive, so one span represents them all.
 
 interface RequestSpan {
   readonly from: number
   to: number
-  /** When the last of them was made, epoch ms. */
+  /** The time of the span's latest request, in epoch ms. */
   at: number
   readonly range: number
   readonly actor: number
-  /** The n of the change that `from` made. */
+  /** The number of the change that request `from` made. */
   readonly dotN: number
-  /** The span is on disk, or forgotten: it may not grow. */
+  /** True once the span is stored or discarded. It must not grow after that. */
   isClosed: boolean
 }
 
 class RequestSpans {
-  /** Sorted by number. */
+  /** Sorted by request number. */
   #spans: RequestSpan[] = []
 
   get isEmpty(): boolean {
@@ -503,7 +511,7 @@ class RequestSpans {
     this.#spans.splice(this.#before(span.from) + 1, 0, span)
   }
 
-  /** Forgets spans for which `isOver` is true. Returns the greatest number in them, or -1. */
+  /** Removes the spans that match `isExpired`. Returns their highest request number, or -1. */
   drop(isOver: (span: RequestSpan) => boolean): number {
     let highest = -1
     const left = this.#spans.filter(span => {
@@ -516,7 +524,7 @@ class RequestSpans {
     return highest
   }
 
-  /** Forgets the first spans, up to this number. */
+  /** Removes the spans that lie entirely below `mark`. */
   dropBelow(mark: number): void {
     let count = 0
     for (const span of this.#spans) {
@@ -532,7 +540,7 @@ class RequestSpans {
     const spans = this.#spans
     let from = 0
     let to = spans.length
-    // Numbers are nearly in order.
+    // Check the last span first, because requests usually arrive in order.
     if (to > 0 && (spans[to - 1] as RequestSpan).from <= n) return to - 1
     while (from < to) {
       const middle = (from + to) >> 1

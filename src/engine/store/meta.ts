@@ -1,6 +1,7 @@
 /**
- * A store's own data: its id, how often it was started, and where its journal begins. Each start raises the boot number and makes
- * a new start id, synced before anything else is written, so that the actor (store, boot, start id) is never used twice.
+ * The store's metadata: its ID, its boot number and the start of its journal. Each startup increments the boot number
+ * and generates a start ID. Both are synced before any other write, so an actor (store, boot, start ID) is never
+ * reused.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -13,40 +14,47 @@ import type { Store, StoreOp } from '../../ports/store.ts'
 import { type Actor, STORE_ID_BYTES } from './journal-blob.ts'
 import { actorKey, allOf, END_KEY, META_KEY, numberOf, RENEWAL_KEY, SEATS_KEY } from './keys.ts'
 
-/** 2: runs may have steps, and definitions extras. A store of format 1 is one of format 2 without these. */
+/** Format 2 added workflow steps to runs and extras to definitions. Data in format 1 is also valid in format 2. */
 const FORMAT = 2
-/** The format of a store as it is seen without its key (adapters/stores/encrypted-store.ts). */
+/**
+ * The format value that an encrypted store shows when it is read without its key (adapters/stores/encrypted-store.ts).
+ */
 export const ENCRYPTED = 'encrypted'
 
 export interface Meta {
   readonly format: number
-  /** Hex. */
+  /** The store ID, in hex. */
   readonly store: string
   readonly boot: number
   readonly ranges: number
-  /** Blobs below this number no longer count: the index has their live records. */
+  /** The first journal blob to replay. The index has the live records of all earlier blobs. */
   readonly journalFrom: number
-  /** The store has been part of a mesh: other stores rely on its data, which a node alone would not preserve for them. */
+  /**
+   * Set once the store has joined a mesh. It cannot be opened standalone then, because other members rely on its data.
+   */
   readonly mesh?: true | undefined
 }
 
-/** The meta of an opened store, and its actors. */
+/** The metadata and the actors of an open store. */
 export interface Identity {
   readonly meta: Meta
   readonly actor: Actor
-  /** `store/boot/startId` in hex -> index; of other stores, and of a range's later actors, only the start id is known. */
+  /**
+   * Maps `store/boot/startId` (hex) to the actor index. For remote actors and additional local actors, the key is only
+   * the start ID.
+   */
   readonly actors: ReadonlyMap<string, number>
-  /** The same by start ids, as changes name actors. */
+  /** The actors by start ID, which is how changes refer to them. */
   readonly startIds: Actors
-  /** The store was created by this start. */
+  /** True if this startup created the store. */
   readonly fresh: boolean
-  /** The previous boot did not end in order: its process was killed, or crashed. */
+  /** True if the previous process crashed or was killed instead of shutting down cleanly. */
   readonly wasCut: boolean
-  /** Clients that may have attempts of the previous boot. */
+  /** The clients that may still be running attempts from the previous boot. */
   readonly seats: readonly StoredSeat[]
 }
 
-/** A client with handlers (engine/dispatch/roll-call.ts). */
+/** The persisted registration of a client that runs handlers (engine/dispatch/roll-call.ts). */
 export interface StoredSeat {
   readonly worker: string
   readonly handlers: readonly string[]
@@ -54,13 +62,16 @@ export interface StoredSeat {
 
 interface IdentityOptions {
   readonly ranges: number
-  /** After a repair that dropped data the store takes a new id: its copies no longer count as the old store's. */
+  /** Gives the store a new ID. After a repair has discarded data, the store must not count as the same replica. */
   readonly renew: boolean
-  /** The store is part of a mesh; one without a mesh is converted when it is read. */
+  /** True if the store is opened as a mesh member. A standalone store is converted during replay. */
   readonly replicated?: boolean
 }
 
-/** Reads or creates the meta, raises the boot number, and makes this start's actor; all of it is synced. */
+/**
+ * Reads or creates the metadata, increments the boot number and creates this boot's actor. Resolves once that is
+ * synced.
+ */
 export async function startIdentity(
   ports: { store: Store; random: Random },
   options: IdentityOptions,
@@ -81,7 +92,7 @@ export async function startIdentity(
     mesh: (known === undefined && replicated) || known?.mesh === true ? true : undefined,
   }
   const [end, seats] = await store.getMany([END_KEY, SEATS_KEY])
-  // Versions that wrote no end leave another value.
+  // Older versions do not update the marker, so it counts only if it names the previous boot.
   const wasCut =
     known !== undefined && end !== undefined && Buffer.from(end).toString() === openText(known.boot)
   const actors = await readActors(store)
@@ -113,7 +124,7 @@ export function writeSeats(store: Pick<Store, 'write'>, seats: readonly StoredSe
   return store.write([{ type: 'put', key: SEATS_KEY, value: sealJson(seats) }], { sync: true })
 }
 
-/** A value that is broken stops no start: without it attempts begin again, as after the death of their client. */
+/** A corrupt list does not prevent startup. The attempts are retried, as if their clients had died. */
 function readSeats(bytes: Uint8Array | undefined): readonly StoredSeat[] {
   try {
     return bytes === undefined
@@ -124,7 +135,7 @@ function readSeats(bytes: Uint8Array | undefined): readonly StoredSeat[] {
   }
 }
 
-/** Notes that this boot ends in order: no attempt of it is under way. */
+/** Records a clean shutdown, which means that no attempt from this boot is still running. */
 export function endInOrder(store: Pick<Store, 'write'>): Promise<void> {
   return store.write([{ type: 'put', key: END_KEY, value: Buffer.from('ended') }], { sync: true })
 }
@@ -140,7 +151,7 @@ export function meshStore(): CarillonError {
   )
 }
 
-/** Writes the numbers of other stores' actors from the given one on, for a batch that may name them. */
+/** Returns the writes that persist the actor table from index `from`, for a batch that may refer to those actors. */
 export function actorOps(startIds: Actors, from: number): StoreOp[] {
   const ops: StoreOp[] = []
   for (let actor = from; actor < startIds.count; actor++) {
@@ -149,7 +160,7 @@ export function actorOps(startIds: Actors, from: number): StoreOp[] {
   return ops
 }
 
-/** Has the next start take a new store id, and keep all data; resolves when that is on disk. */
+/** Makes the next startup take a new store ID and keep all data. Resolves once the marker is on disk. */
 export function renewAtNextStart(store: Pick<Store, 'write'>): Promise<void> {
   return store.write([{ type: 'put', key: RENEWAL_KEY, value: new Uint8Array(0) }], { sync: true })
 }
@@ -168,7 +179,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
   return sealJson(meta)
 }
 
-/** The id of a store, and of the key that it is encrypted by, from the value of META_KEY. */
+/** Reads the store ID and the encryption key ID from the value of META_KEY. */
 export function storeIn(meta: Uint8Array): { readonly store: string; readonly key?: string } {
   return openJson(meta, META_NAME, value => {
     const { format, store, key } = value as { format: unknown; store: string; key: string }
@@ -176,7 +187,7 @@ export function storeIn(meta: Uint8Array): { readonly store: string; readonly ke
   })
 }
 
-/** The refusal of a node without keys. */
+/** The error for encrypted data on a node that has no encryption keys. */
 export function noKeys(what: string): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
@@ -184,7 +195,7 @@ export function noKeys(what: string): CarillonError {
   )
 }
 
-/** Where the journal begins. */
+/** Reads the number of the first journal blob from the value of META_KEY. */
 export function journalFromIn(meta: Uint8Array): number {
   return decodeMeta(meta).journalFrom
 }
@@ -233,13 +244,12 @@ function unhex(text: string): Uint8Array {
   return Uint8Array.from(Buffer.from(text, 'hex'))
 }
 
-// --- The version vector of the index of a store without a mesh: by actor and range the n up to which the index has all changes, as of the
-// last spill.
+// --- The version vector of a standalone store's index, as of the last flush
 
-/** By actor and range, the last n whose effect the index has. */
+/** For each actor and range, the number of the last change that the index includes. */
 export type IndexVector = Map<number, Float64Array>
 
-/** Vectors are kept for the actors of so many last boots. */
+/** The number of recent boots whose vectors are stored. */
 const VECTORS_MAX = 64
 
 export function encodeVector(vector: IndexVector): Uint8Array {

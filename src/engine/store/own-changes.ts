@@ -1,7 +1,7 @@
 /**
- * The dots of this store's own changes. Without a mesh the journal counts them: this boot is the only actor. In a mesh
- * replication counts them by range: a range that was deleted here and came back is written under a new actor, whose changes are
- * journaled like those of other stores.
+ * Assigns a dot (an actor and a sequence number) to each local change. In a standalone store, the journal numbers the
+ * changes and this boot is the only actor. In a mesh, replication numbers them per range. A range that was deleted here
+ * and has returned uses a new actor, whose changes are journaled like remote changes.
  */
 
 import { invariant } from '../../errors.ts'
@@ -13,30 +13,30 @@ import type { Random } from '../../ports/random.ts'
 import type { Journal } from './journal.ts'
 import type { Identity } from './meta.ts'
 
-/** Replication, which numbers this store's changes and sends them to others. */
+/** The interface to replication, which numbers local changes and sends them to other replicas. */
 export interface ChangeSink {
   writerOf(range: number): RangeSink
 }
 
 export interface RangeSink {
-  /** The dot of the next change. */
+  /** `actor` and `nextN` form the dot of the next change. */
   readonly actor: number
   readonly nextN: number
-  /** No other store keeps the range, or has to be heard about it. */
+  /** True if the range has no other replica, and no former replica still has to respond. */
   readonly isUnshared: boolean
   /**
-   * The change was journaled under that dot; `dots` are those of other actors in its record. The bytes are valid until the
-   * call returns; of an unshared range there are none.
+   * Called after a change was journaled. `dots` are the other actors' dots in its record. `bytes` is valid only during
+   * the call, and is empty for an unshared range.
    */
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void
 }
 
 export interface OwnChanges {
-  /** For the change that is open. */
+  /** The encoding context of the change that is being written. */
   readonly writer: ChangeWriter
   /** The actor of the range's next change. */
   actorOf(range: number): number
-  /** Opens a change of a range: its body goes to the returned writer. */
+  /** Starts a change in a range, and returns the writer for its body. */
   begin(range: number): ByteWriter
   /** Ends the change, and adds its dot to its record. */
   end(record: TaskRecord): void
@@ -68,11 +68,11 @@ export class MeshChanges implements OwnChanges {
   readonly #journal: Journal
   readonly #identity: Identity
   readonly #random: Random
-  /** By range: the number of actors so far. */
+  /** The number of actors that this boot has used for each range. */
   readonly #generated = new Map<number, number>()
   writer: ChangeWriter
   sink: ChangeSink | undefined
-  /** Of the change that is open. */
+  /** The sink of the change that is being written. */
   #open: RangeSink | undefined
   #n = 0
   #bodyAt = 0
@@ -88,13 +88,16 @@ export class MeshChanges implements OwnChanges {
     return this.#sinkOf(range).actor
   }
 
-  /** The record's range is unshared, and its last change and its next one are journaled as those of this boot. */
+  /**
+   * True if the record's range has no other replica, and both the last and the next change belong to this boot's main
+   * actor.
+   */
   isOnlyWriter({ range, dotActor }: TaskRecord): boolean {
     const sink = this.#sinkOf(range)
     return sink.isUnshared && sink.actor === dotActor && dotActor === this.#identity.actor.index
   }
 
-  /** A range's first actor in this boot is the boot's own, each later one is new. */
+  /** Returns this boot's main actor on the first call for a range, and a new actor on each later call. */
   mintActor(range: number): number {
     const count = this.#generated.get(range) ?? 0
     this.#generated.set(range, count + 1)
@@ -103,7 +106,7 @@ export class MeshChanges implements OwnChanges {
 
   newActor(): number {
     const { actor, startIds } = this.#identity
-    // It shares the prefix of the boot's own, so that other stores know whose it is.
+    // The new start ID shares this boot's prefix, so that other members can attribute it to this process.
     const startId = this.#random.bytes(START_ID_BYTES)
     startId.set(actor.startId.subarray(0, START_PREFIX_BYTES))
     return startIds.learn(startId)

@@ -1,7 +1,7 @@
 /**
- * The states of a mesh's ranges, kept besides their records: the version vector, the lists, readiness. On disk they are under c/<range>,
- * as of the last dropped segment; from there replay follows the journal. Version vectors are immutable, so unchanged ones are recognised
- * by identity, and not written again.
+ * Persists each range's replication state: its version vector, replica sets and readiness. The value under c/<range> is
+ * the state as of the last flushed segment, and replay updates it from the journal. Version vectors are immutable, so
+ * an identity comparison finds the states that need no write.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -22,13 +22,13 @@ export interface StateChanges {
   readonly deleted: readonly number[]
 }
 
-/** In one gap. */
+/** The maximum number of missing changes that are recorded as holes for one gap. */
 const HOLES_MAX = 1000
 
-/** The states as replay of a journal updates them. */
+/** Tracks the range states during journal replay. */
 export class RangeStates {
   readonly all: Map<number, RangeState>
-  /** By range: unreadable changes that no saved state has as holes yet. */
+  /** For each range, the unreadable changes that no saved state records as holes yet. */
   readonly #unreadable = new Map<number, Dot[]>()
 
   constructor(states: ReadonlyMap<number, RangeState> = new Map()) {
@@ -36,8 +36,8 @@ export class RangeStates {
   }
 
   /**
-   * Takes a saved state of the journal. `hasGap`: something before it is lost, so its version vector may cover changes that are missing
-   * here; only what was replayed counts (trace 66).
+   * Applies a state entry from the journal. After a gap, its version vector may cover lost changes, so it is limited to
+   * the changes that were replayed (trace 66).
    */
   saved(range: number, state: RangeState, hasGap: boolean): void {
     const known = this.all.get(range)?.vector ?? VersionVector.EMPTY
@@ -60,7 +60,7 @@ export class RangeStates {
     this.#unreadable.delete(range)
   }
 
-  /** As `change`, for an unreadable change: a saved state may have covered it until it was read. */
+  /** Records an unreadable change as a hole. A state saved before the change was decoded may claim to cover it. */
   unreadable(range: number, actor: number, n: number, fillsGaps: boolean): void {
     this.change(range, actor, n, fillsGaps)
     const state = this.all.get(range)
@@ -69,12 +69,15 @@ export class RangeStates {
     this.#unreadable.set(range, [...(this.#unreadable.get(range) ?? []), { actor, n }])
   }
 
-  /** Adds a change. `fillsGaps`: missing predecessors become holes; else they throw CorruptBytes. */
+  /**
+   * Adds a change to the version vector. Missing earlier changes become holes if `fillsGaps` is set, and throw
+   * CorruptBytes otherwise.
+   */
   change(range: number, actor: number, n: number, fillsGaps = false): void {
     const state = this.all.get(range)
     if (state === undefined || state.vector.of(actor) >= n) return
     let { vector } = state
-    // A copy brought the missing changes after a gap, and other stores have them and this one.
+    // So many missing changes must have come from a range copy. Other replicas have them, and this change too.
     if (fillsGaps && n - vector.of(actor) > HOLES_MAX) return
     for (let missing = vector.of(actor) + 1; missing < n; missing++) {
       if (!fillsGaps)
@@ -94,7 +97,7 @@ export class RangeStates {
   }
 }
 
-/** Finds the changes between segments. */
+/** Finds the range states that changed from one journal segment to the next. */
 export class StateSnapshots {
   readonly #read: () => Iterable<readonly [number, RangeState]>
   #last: ReadonlyMap<number, RangeState>
@@ -126,7 +129,7 @@ function isSame(a: RangeState | undefined, b: RangeState): boolean {
   return a.list === b.list && a.quorum === b.quorum && a.ready === b.ready
 }
 
-/** True if the state is that of a range without one. */
+/** Whether the state is equivalent to having no saved state. */
 export function isEmptyState({ vector, lists, list, ready }: RangeState): boolean {
   return (
     vector.isEmpty &&
@@ -178,8 +181,8 @@ export async function readStates(
 }
 
 /**
- * Converts a store without a mesh: the index's version vector becomes the state of each range, without a list. Every range gets a state,
- * so that changes in the journal count too.
+ * Converts a standalone store to a mesh store. The index's version vector becomes each range's state, with an empty
+ * replica set. Every range gets a state, so that replay also counts the changes in the journal.
  */
 export async function takeOver(
   store: Store,

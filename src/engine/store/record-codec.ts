@@ -1,11 +1,12 @@
 /**
- * A task record as the index keeps it under t/: everything that the journal says of it, in one value. Fields with their usual
- * value are left out, since ten million waiting tasks are mostly usual. Actors are their numbers in this store.
+ * Encodes the complete state of a task record as one index value, under t/. Fields with default values are omitted,
+ * which matters with millions of waiting tasks. Actors are encoded as indexes into this store's actor table.
  *
- * Layout: u8 format, u32 crc32 of what follows, varuint flags, f64 life, varuint rev, f64 hlc, varuint actor, dots (varuint
- * count, varuint actor, varuint n), [varuint n of the definition's change, if its actor wrote more since], [pause: version],
- * [cancel: version], [times], [version of the times], [closed of other versions: varuint count, version, f64], [runs, each
- * followed by its dot: varuint n, and above 0 varuint actor], [kept instants], [expiry], and the definition up to the end.
+ * Layout: u8 format, u32 crc32 of what follows, varuint flags, f64 life, varuint rev, f64 hlc, varuint actor, dots
+ * (varuint count, varuint actor, varuint n), [varuint n of the definition's change, if its actor has written since],
+ * [pause version], [cancel version], [schedule position], [version of the schedule position], [`closed` of other
+ * versions: varuint count, version, f64], [runs, each followed by its dot: varuint n, and varuint actor if n > 0],
+ * [times of retained runs], [expiry], and then the definition.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
@@ -48,8 +49,8 @@ const CLOSED_MAX = 100_000
 const NONE_KEPT: readonly number[] = []
 
 /**
- * Writes to a writer that was reset; returns a copy of the bytes. `actors`: by number for this store's index, by start id for
- * other stores, whose copy is without each store's own fields.
+ * Encodes a record into a new array, using `out` as scratch space. `actors` writes table indexes for the local index,
+ * or start IDs for other replicas. `isCopy` omits the fields that are local to this store.
  */
 export function encodeSnapshot<R extends Run>(
   out: ByteWriter,
@@ -57,7 +58,7 @@ export function encodeSnapshot<R extends Run>(
   actors: ActorCodec = BY_NUMBER,
   isCopy = false,
 ): Uint8Array {
-  // Which ended runs are kept, and for how long, is each store's own.
+  // Each store decides for itself which finished runs it retains, and for how long.
   const kept = isCopy ? NONE_KEPT : record.kept
   const expiresAt = isCopy ? NEVER : record.expiresAt
   const times =
@@ -151,7 +152,7 @@ export function decodeSnapshot<R extends Run>(
   const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
   const timesVersion = (flags & AHEAD) === 0 ? undefined : readVersion(reader, actors)
   const closedBefore = (flags & CLOSED) === 0 ? undefined : readClosed(reader, actors)
-  // The runs belong to a record that needs the definition, which comes last: they are read twice.
+  // Skip the runs for now. Building them requires the record, which requires the definition at the end.
   const runsAt = reader.position
   if ((flags & RUNS) !== 0)
     readRuns(
@@ -229,8 +230,7 @@ function readKept(reader: ByteReader): number[] {
   return kept
 }
 
-// --- Records as bytes for other stores: actors by their start ids, and without each store's own fields (which ended runs are kept,
-// and until when).
+// --- Records for other replicas. They identify actors by start ID, and omit the local retention fields.
 
 const out = new ByteWriter(4096)
 
@@ -238,7 +238,7 @@ export function encodeCopy(record: TaskRecord, actors: Actors): Uint8Array {
   return encodeSnapshot(out, record, actors, true)
 }
 
-/** Learns unknown actors. Throws CorruptBytes. */
+/** Decodes a record from another replica, and adds unknown actors to the actor table. Throws CorruptBytes. */
 export function decodeCopy<R extends Run>(
   bytes: Uint8Array,
   range: number,
@@ -251,16 +251,19 @@ export function decodeCopy<R extends Run>(
   return record
 }
 
-/** The actors of one store mean nothing to another that is no part of its mesh. */
+/** Omits actors, because they are meaningless outside their mesh. */
 const NO_ACTORS: ActorCodec = { write: () => undefined, read: () => WRITER }
 
-/** A record for a store that has nothing of this one: without who wrote what, and the same wherever it is exported. */
+/**
+ * Encodes a record for import into an unrelated store. Replication metadata is removed, so every replica produces the
+ * same bytes.
+ */
 export function encodeExport<R extends Run>(record: TaskRecord<R>): Uint8Array {
   const runs = record.runs.map(run =>
     likeIt<Run>(run, { n: 0, fence: 0, version: run.version && SOME_FIRST }),
   ) as R[]
   const { paused, pausedVersion: pause } = record
-  // It says since when the task is paused.
+  // Keep the version's timestamp, because it records when the task was paused.
   const pausedVersion = paused && pause !== undefined ? { rev: 1, hlc: pause.hlc, actor: 0 } : undefined
   const versions = { pausedVersion, cancelVersion: undefined, timesVersion: undefined }
   const copy = likeIt(record, { runs, ...versions, closedBefore: NONE_CLOSED, definedN: 0, dots: [] })
@@ -287,8 +290,8 @@ export function headOf(record: TaskRecord): RecordHead {
 }
 
 /**
- * The same text for equal records, whatever the order of their changes. `prunes`: without ended runs and earlier versions, which
- * each store forgets when it knows that all have them.
+ * Returns a string that is identical for equal records, regardless of the order of their changes. `prunes` ignores
+ * finished runs and old versions, which replicas prune at different times.
  */
 export function canonical(record: TaskRecord, actors: Actors, prunes = false): string {
   const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)

@@ -1,6 +1,6 @@
 /**
- * Replay of a store without a mesh. Its journal has its own changes only, in order: an ended task is dropped at once, and a
- * change is applied only if the record does not include its dot.
+ * Replays the journal of a standalone store, which contains only local changes in order. A finished task is dropped
+ * immediately. A change is skipped if the record already includes it.
  */
 
 import { CorruptBytes, readable } from '../../lib/bytes.ts'
@@ -22,12 +22,12 @@ interface ReplayedChange {
 
 export class AloneReader<R extends Run> implements BlobReader {
   readonly #input: ReplayInput<R>
-  /** By actor: what the index has. */
+  /** The changes that the index includes, by actor. */
   readonly #vector: IndexVector
   readonly #bases: Bases<R>
-  /** By actor: what the journal covers. */
+  /** The changes covered by the replay so far, by actor. */
   readonly seen: IndexVector = new Map()
-  /** By the numbers of blobs that are applied next. */
+  /** The decoded changes of the next blobs, by sequence number. */
   #read = new Map<number, readonly ReplayedChange[]>()
   readonly baseless = new Set<string>()
   changedAt = 0
@@ -89,13 +89,13 @@ export class AloneReader<R extends Run> implements BlobReader {
     let base = memory.live.get(change.id)
     if (base?.includes(actor, n)) return keepOf(history, base, change, actor)
     if (base !== undefined && change.definition === undefined && change.life > base.life) {
-      // The index has the previous life: the journal no longer has this one's start, since its end follows.
+      // The index has the previous generation. The newer one was never flushed, because its end follows in the journal.
       base.life = change.life
       this.#drop(base)
       base = undefined
     }
     if (base === undefined && this.#covers(actor, range, n)) {
-      return // ended and dropped, as the index knows
+      return // The index covers this change, so the task finished and was dropped.
     }
     const compareActors = identity.startIds.compare
     const merged = applyChange(base, change, { actor, n, range, makeRun, compareActors })
@@ -106,12 +106,13 @@ export class AloneReader<R extends Run> implements BlobReader {
     }
     const { record } = merged
     keepRuns(history, record, change, actor, n, record !== base)
-    // All changes of these runs come from this store, in order: no late one opens them again.
+    // Pruning is safe, because all changes are local and ordered. No late change can reopen a run.
     record.prune()
     if (change.definition !== undefined && record !== base) this.baseless.delete(record.id)
     if (base !== undefined && record !== base) record.indexedDue = base.indexedDue
     const tombstone = memory.tombstones.get(change.id)
-    // The replacement's own change may be in a dropped segment, and the index have the version before it.
+    // The change that replaced the definition may be in a deleted segment, while the index still has the previous
+    // version.
     if (merged.kind === 'record' && !change.dropped) {
       if (record.timesVersion === undefined) this.baseless.delete(record.id)
       else this.baseless.add(record.id)
@@ -133,7 +134,10 @@ export class AloneReader<R extends Run> implements BlobReader {
   }
 }
 
-/** Keeps the ended runs of a change that the index has: the index may lack these until a spill ends. */
+/**
+ * Restores the results of a change that the index record already includes. Results reach the index only at the end of a
+ * flush.
+ */
 export function keepOf<R extends Run>(
   history: History,
   record: TaskRecord<R>,
@@ -149,7 +153,7 @@ export function keepOf<R extends Run>(
     else if (!isRunEnd(run.state)) continue
     else if (record.kept.includes(run.instant)) history.addKept(record, run)
     else if (now?.state === run.state && now.attempt === run.attempt) history.add(record, run, true)
-    // Too many have ended since for the record to list it.
+    // The record no longer lists this run, because too many newer runs have finished.
     else history.past?.add(record, run)
   }
 }

@@ -1,10 +1,11 @@
 /**
- * Replay of a store of a mesh. Its journal has changes of many actors, copied records, and deletions; an ended record is dropped
- * by an entry of its own, once all stores had its end. An own end without times is its drop as well: no other store knew the task,
- * as the range was unshared, or the store had no mesh yet. Entries are applied in order to an index that may be newer: what a record
- * includes already is skipped.
+ * Replays the journal of a mesh member, which contains changes from many actors, copied records and deletions. The
+ * index may be newer than an entry, so changes that a record already includes are skipped.
  *
- * Only this boot's own changes are certain to have a base: other stores may change a task that was dropped here early.
+ * A finished record is normally dropped by a separate entry, written once all replicas knew that it finished. A local
+ * end without a schedule position also drops the record, because no other replica knew the task.
+ *
+ * Only local changes are guaranteed to have a record. Another replica may change a task that was dropped here early.
  */
 
 import { ByteReader, CorruptBytes, readable } from '../../lib/bytes.ts'
@@ -47,7 +48,7 @@ export class MeshReader<R extends Run> implements BlobReader {
   readonly #fold: Fold<R>
   readonly #bases: Bases<R>
   readonly states: RangeStates
-  /** By the numbers of blobs that are applied next. */
+  /** The decoded entries of the next blobs, by sequence number. */
   #read = new Map<number, ReadonlyArray<ReplayStep<R>>>()
   readonly baseless = new Set<string>()
   changedAt = 0
@@ -79,7 +80,7 @@ export class MeshReader<R extends Run> implements BlobReader {
     const steps = this.#read.get(blob.seq) ?? this.#stepsOf(blob, actor)
     let from = 0
     while (from < steps.length) {
-      // Deletions count from their place in the blob on: later records are read after them.
+      // Split the blob at each range deletion. The records of later entries must be loaded after the deletion.
       const at = steps.findIndex((step, i) => i >= from && step.kind === 'records deleted')
       const end = at < 0 ? steps.length : at
       const part = steps.slice(from, end)
@@ -110,7 +111,7 @@ export class MeshReader<R extends Run> implements BlobReader {
         const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
         const batch = { actor: other, n, count: 0, after: [], bytes: rest(body) }
         return [...changesOf(batch)].map(({ n, bytes }) => {
-          // It was journaled unread.
+          // Deferred changes are journaled without being decoded, so this one may be malformed.
           const change = readable(() => readChange(new ByteReader(bytes), startIds.learning))
           if (change === undefined) return { kind: 'unreadable', range, actor: other, n }
           return { kind: 'change', range, change, actor: other, n, isOwn: false }
@@ -159,7 +160,7 @@ export class MeshReader<R extends Run> implements BlobReader {
         this.states.dropped(range, step.life)
         this.baseless.delete(keyOf(range, step.id))
         const record = memory.find(range, step.id)
-        // The index may be ahead and have a later record; a greater life then comes earlier in the journal.
+        // The index may be ahead of the replay and hold a newer generation, which must not be dropped.
         if (record !== undefined && record.life <= step.life) this.#fold.drop(record, ADOPTED_SEGMENT)
         return
       }
@@ -181,7 +182,7 @@ export class MeshReader<R extends Run> implements BlobReader {
       return
     }
     if (isOwn && base !== undefined && change.definition === undefined && change.life > base.life) {
-      // The index has the previous life: the journal no longer has this one's start, since its end follows.
+      // The index has the previous generation. The newer one was never flushed, because its end follows in the journal.
       this.#fold.drop(base, ADOPTED_SEGMENT)
       base = undefined
     }

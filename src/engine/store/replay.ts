@@ -1,16 +1,16 @@
 /**
- * Replay: makes the live records from the index and the blobs of earlier boots.
+ * Rebuilds the live records at startup from the index and the journal.
  *
- * Blobs are applied in order, from the one where the journal begins by the meta. They must follow each other without a gap. A
- * broken last blob is a torn write that no caller was told of: it is deleted. A broken blob before the last, or one with a right
- * checksum that can't be read, stops the start (STORE_CORRUPT); a repair sets it aside and goes on without it, as a new store.
+ * Blobs are applied in order and must be consecutive. A damaged last blob is a torn write that was never acknowledged,
+ * so it is deleted. A damaged earlier blob, or an undecodable blob with a valid checksum, fails the startup with
+ * STORE_CORRUPT. A repair skips that blob and gives the store a new ID.
  *
- * Missing blobs do so on a disk that syncs each. Where a server may have lost them, or a power cut, nobody can bring them back: the start goes on with
- * what is there, and tells from when until when changes are missing.
+ * Missing blobs also fail the startup if every commit was synced to a local disk. If a database server or a power
+ * failure may have lost them, startup continues and reports the affected period.
  *
- * replay-alone.ts and replay-mesh.ts apply the entries. If the record of an own change is missing, its task ended later: either
- * the index covers the change, or the end follows in this journal. Otherwise data is missing, and the start fails (traces
- * 11 and 23).
+ * replay-alone.ts and replay-mesh.ts apply the entries. A local change may lack its record only if the task finished
+ * later. Then either the index covers the change, or the end follows in the journal. Otherwise data is missing, and
+ * startup fails (traces 11 and 23).
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -34,9 +34,9 @@ export interface ReplayInput<R extends Run> {
   readonly requests: Requests
   readonly history: History
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
-  /** Set broken blobs aside and go on. */
+  /** If true, corrupt blobs are saved under another key and skipped. */
   readonly repair: boolean
-  /** Some blobs are missing, and are no reason to stop. */
+  /** True if the journal has gaps that must not fail the startup. */
   readonly goesOnBehindGaps: boolean
   readonly isInDatabase: boolean
   /** Epoch ms. */
@@ -48,29 +48,29 @@ export interface Replayed {
   readonly nextSeq: number
   readonly bytes: number
   readonly changes: number
-  /** Numbers of the blobs that were deleted or set aside. */
+  /** The sequence numbers of torn, corrupt and missing blobs. */
   readonly cut: readonly number[]
   readonly lack: Lack | undefined
 }
 
-/** A blob, and who wrote it. */
+/** A blob with the actor that wrote it. */
 export interface Written {
   readonly blob: Blob
   readonly actor: number
 }
 
-/** Applies blobs. */
+/** Applies journal blobs during replay. */
 export interface BlobReader {
-  /** Reads what these will need from the index, all at once: they are applied next. */
+  /** Loads the records that the next blobs need, in one index read. */
   ahead(written: readonly Written[]): Promise<void>
   /**
-   * Decodes the whole blob before applying any of it; throws CorruptBytes. Returns the number of entries. `hasGap`: a repair goes
-   * on without an earlier blob.
+   * Decodes the whole blob, applies it, and returns the number of entries. Throws CorruptBytes before applying
+   * anything. `hasGap` means that an earlier blob was skipped.
    */
   apply(blob: Blob, actor: number, hasGap: boolean): Promise<number>
-  /** Tasks with a change that had no base, and without a later end or new life. */
+  /** The IDs of tasks that have a change but no record to apply it to, and were not finished or recreated later. */
   readonly baseless: ReadonlySet<string>
-  /** When the latest change so far was made, epoch ms; 0: there was none. */
+  /** The time of the latest replayed change in epoch ms, or 0 if there was none. */
   readonly changedAt: number
 }
 
@@ -95,22 +95,25 @@ export async function replay<R extends Run>(input: ReplayInput<R>, reader: BlobR
   return new Replay(input, reader).run()
 }
 
-/** With so many records to look up it is cheaper to ask a database first which of them it can't have: most tasks of a journal are new. */
+/**
+ * From this many lookups on, it is cheaper to read a database's ID bounds first. Most tasks in the journal are too new
+ * to be in the index.
+ */
 const BOUNDED_FROM = 500
 
-/** Loads the records that blobs change from the index. */
+/** Loads from the index the records that replayed changes apply to. */
 export class Bases<R extends Run> {
   readonly #input: ReplayInput<R>
   /** Keys that the index does not have. */
   readonly #absent = new Set<string>()
-  /** The index gets no record during a replay. */
+  /** These bounds stay valid, because no record is added to the index during replay. */
   #newest: NewestIds | undefined
 
   constructor(input: ReplayInput<R>) {
     this.#input = input
   }
 
-  /** Brings these records into memory, as far as the index has them. */
+  /** Loads the records that exist in the index into memory. */
   async load(places: ReadonlyArray<{ readonly range: number; readonly id: string }>): Promise<void> {
     const { store, memory, identity, isInDatabase } = this.#input
     if (isInDatabase && this.#newest === undefined && places.length >= BOUNDED_FROM) {
@@ -120,7 +123,7 @@ export class Bases<R extends Run> {
     const wanted = new Map<string, { readonly range: number; readonly id: string }>()
     for (const { range, id } of places) {
       if (this.#newest?.isAbove(range, id) === true) continue
-      // Also tasks created in this journal: a spill may have been interrupted after it wrote their records.
+      // Tasks created in this journal are looked up too, because an interrupted flush may have written them.
       if (memory.find(range, id) !== undefined || memory.tombstoneOf(range, id) !== undefined) continue
       const key = `${range} ${id}`
       if (!this.#absent.has(key)) wanted.set(key, { range, id })
@@ -135,7 +138,7 @@ export class Bases<R extends Run> {
     }
   }
 
-  /** A broken record of the index is no fault of the blob that changes it, and must not look like one. */
+  /** Decodes an index record. It never throws CorruptBytes, which the caller would attribute to the journal blob. */
   #decode(id: string, range: number, value: Uint8Array): TaskRecord<R> | undefined {
     const { makeRun, memory, repair, isInDatabase } = this.#input
     try {
@@ -170,7 +173,7 @@ class Replay<R extends Run> {
 
   async run(): Promise<Replayed> {
     const { store, identity, isInDatabase } = this.#input
-    // A database ends its pages by their bytes, and takes a while for each.
+    // Use large pages for a database, because each read is a round trip and is already limited in bytes.
     const pageMax = isInDatabase ? 1000 : 8
     const firstSeq = identity.meta.journalFrom
     let seq = firstSeq
@@ -205,7 +208,7 @@ class Replay<R extends Run> {
     }
     if (broken?.isTorn === true) {
       await this.#cutTail(broken.seq)
-      // The next blob takes its number: a gap would look like a lost blob.
+      // Reuse the torn blob's number, because a gap would look like a lost blob.
       seq = broken.seq
     } else if (broken !== undefined)
       await this.#setAside(broken.seq, broken.cause, 'although its checksum is valid')
@@ -237,7 +240,7 @@ class Replay<R extends Run> {
     this.#bytes += bytes.length
   }
 
-  /** The last blob is torn: no caller was told of it, and it is deleted. */
+  /** Deletes a torn last blob. Its changes were never acknowledged. */
   async #cutTail(seq: number): Promise<void> {
     this.#cut.push(seq)
     await this.#input.store.write([{ type: 'del', key: journalKey(seq) }], { sync: true })
@@ -260,7 +263,10 @@ class Replay<R extends Run> {
     }
   }
 
-  /** Returns when the latest change before them was made. */
+  /**
+   * Records a gap in the journal, or throws if gaps are not allowed. Returns the time of the last change before the
+   * gap.
+   */
   #missing(expected: number, found: number): number {
     const { repair, goesOnBehindGaps, isInDatabase } = this.#input
     if (!repair && !goesOnBehindGaps) {
@@ -285,7 +291,7 @@ class Replay<R extends Run> {
   }
 }
 
-/** True if the bytes are those that were written, readable or not. */
+/** Whether the blob's header and checksum are valid, even if its entries cannot be decoded. */
 function isWhole(bytes: Uint8Array): boolean {
   try {
     openBlob(bytes)

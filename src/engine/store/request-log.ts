@@ -1,48 +1,48 @@
 /**
- * Requests that were carried out, by requestId (caller, n): a repeated request is carried out once, also after its task has ended
- * and gone.
+ * Deduplicates requests by requestId (caller, n). A retried request executes only once, even after its task has been
+ * deleted.
  *
- * A request has its caller's mark, below which the caller has all answers: those requests are forgotten, and the others
- * remembered for `windowMs`. A request that may have been forgotten is refused (TOO_OLD) rather than carried out again. The
- * requests of one call have consecutive numbers, so they are kept as spans.
+ * Each request carries its caller's watermark (`mark`), below which the caller has received all responses. Requests
+ * below the watermark are discarded, and the others are retained for `windowMs`. A request that may have been discarded
+ * is rejected with TOO_OLD. The requests of one call have consecutive numbers, so they are stored as spans.
  */
 
 import { CarillonError } from '../../errors.ts'
 import { openJson, sealJson } from '../../lib/checksum.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 
-/** The change that a request made. */
+/** Identifies the change that a request made. */
 export interface RequestDot {
   readonly range: number
   readonly actor: number
   readonly n: number
 }
 
-/** The answer to one request; undefined for a plain "created". */
+/** An executed request. `answer` is its response, or undefined for a plain "created". */
 export interface KnownRequest {
   readonly answer: string | undefined
-  /** In a mesh: the change that it made, if any. */
+  /** In a mesh, the change that the request made, if any. */
   readonly dot?: RequestDot | undefined
 }
 
-/** The remembered requests, without a mesh or in one (mesh-request-log.ts). */
+/** The interface of both the standalone request log and the mesh request log (mesh-request-log.ts). */
 export interface Requests {
   /** Set in a mesh: no reachable replica has this change, so its request may be executed again. */
   isLost?: (dot: RequestDot) => boolean
-  /** The caller has all answers below `mark`. */
+  /** Records that the caller has received the responses to all requests below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**
-   * The known request, or undefined if it is new. Throws TOO_OLD if it may have been forgotten: `madeAt` is the request's own
-   * instant, and callers that were silent for the window are forgotten whole.
+   * Returns the executed request, or undefined if it is new. Throws TOO_OLD if it may have expired from the log. The
+   * request's creation time, `madeAt`, is needed because idle callers are removed entirely.
    */
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined
   /** The request if it is still remembered. */
   peek(caller: string, n: number): KnownRequest | undefined
-  /** Requests [from, to] were carried out, all with this answer. */
+  /** Records that requests `from` to `to` (inclusive) were executed with the same response. */
   add(caller: string, from: number, to: number, now: number, answer?: string): void
-  /** A request was carried out by the change with this dot. */
+  /** Records that the change `dot` executed a request. */
   learn(caller: string, n: number, at: number, answer: string | undefined, dot: RequestDot): void
-  /** Forgets requests older than the window; cheap, to be called often. */
+  /** Discards expired requests. This is cheap and should be called frequently. */
   sweep(now: number): void
 }
 
@@ -62,17 +62,17 @@ interface Span {
 
 interface ClientSession {
   mark: number
-  /** The greatest number so far. */
+  /** The highest request number so far. */
   highest: number
-  /** Requests up to this number were forgotten by age: whether they were carried out is not known. */
+  /** Requests up to this number have expired, so it is unknown whether they were executed. */
   forgotten: number
   seenAt: number
   spans: Span[]
 }
 
-/** A caller is remembered for so many windows longer than its requests. */
+/** An idle caller is retained for this many request windows. */
 export const CALLER_WINDOWS = 10
-/** With more callers (each requestId of a user is one) they are remembered only as long as their requests. */
+/** Beyond this number, callers expire together with their requests. Each user-supplied requestId counts as a caller. */
 export const CALLERS_MAX = 10_000
 
 const KNOWN_PLAIN: KnownRequest = { answer: undefined }
@@ -104,7 +104,7 @@ export class RequestLog implements Requests {
 
   peek(caller: string, n: number): KnownRequest | undefined {
     const known = this.#callers.get(caller)
-    // A bulk with changing answers leaves many spans.
+    // Skip the scan for new requests. A bulk call with varying responses can leave many spans.
     if (known === undefined || n > known.highest) return undefined
     for (const span of known.spans) {
       if (n >= span.from && n <= span.to)
@@ -121,7 +121,7 @@ export class RequestLog implements Requests {
     else known.spans.push({ from, to, at: now, answer })
   }
 
-  /** Without a mesh a sync acknowledges a request: the dot is not needed. */
+  /** A standalone store ignores the dot, because a local sync is enough to acknowledge a request. */
   learn(caller: string, n: number, at: number, answer: string | undefined): void {
     this.add(caller, n, n, at, answer)
   }
@@ -135,7 +135,8 @@ export class RequestLog implements Requests {
       let old = 0
       while (old < caller.spans.length && (caller.spans[old] as Span).at < before) old++
       for (const span of caller.spans.splice(0, old)) caller.forgotten = Math.max(caller.forgotten, span.to)
-      // If the clock was ahead meanwhile, repeated requests of a forgotten caller look new.
+      // Keep idle callers for longer. If the clock jumps ahead and back, the retries of a removed caller would look
+      // new.
       if (caller.spans.length === 0 && (isCrowded || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs))
         this.#callers.delete(name)
     }

@@ -1,6 +1,6 @@
 /**
- * Data besides records that a store reads at its start, and writes with the last batch of each segment: without a mesh, the
- * index's version vector and the list of requests; in a mesh, the ranges' states and the requests of that segment.
+ * The state besides records that a store loads at startup and writes when it flushes a segment. A standalone store has
+ * the index's version vector and the request log. A mesh member has the range states and each segment's requests.
  */
 
 import type { Run } from '../../model/task/record.ts'
@@ -32,11 +32,11 @@ export interface RestartData {
   replay<R extends Run>(input: ReplayInput<R>, unspilled: UnspilledRecords<R>): Promise<Replayed>
   /** In a mesh: the ranges' states at the end of the journal. */
   readonly states: ReadonlyMap<number, RangeState>
-  /** Their changes in the journal of earlier boots. */
+  /** The changes to range states that were replayed from the journal. */
   readonly adoptedStates: StateChanges | undefined
-  /** Returns a function to call when a segment is closed; undefined: there is nothing to keep. */
+  /** Returns a function that captures state changes when a segment is closed, or undefined for a standalone store. */
   snapshots(read: () => Iterable<readonly [number, RangeState]>): (() => StateChanges) | undefined
-  /** For the last batch of a segment. */
+  /** Returns the writes for the last batch of a segment's flush. */
   segmentOps(segment: JournalSegment, now: number): StoreOp[]
 }
 

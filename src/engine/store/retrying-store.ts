@@ -1,8 +1,8 @@
 /**
- * A store that waits while the disk is full, file descriptors are short, or a database does not answer. A batch that meets that is
- * neither lost nor skipped: the store is opened again, every retryMs, until that succeeds, and then takes the same batch. All
- * writers share one such wait; reads that fail with it are repeated. Every other error goes to the caller, and is never retried:
- * after a failed fsync the state of the disk is unknown.
+ * Wraps a store to retry temporary failures: a full disk, a lack of file descriptors or an unreachable database. The
+ * wrapper tries to reopen the store every `retryMs`, and then repeats the same batch. All writers share one recovery,
+ * and failed reads are repeated too. Other errors are never retried, because the state of the disk is unknown after a
+ * failed fsync.
  */
 
 import { CarillonError, isCarillonError, isPassing } from '../../errors.ts'
@@ -11,7 +11,7 @@ import { sleep } from '../../lib/try-again.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
 
-/** Called with the reason why writes wait, again if that is another one, and with undefined when they go on. */
+/** Called with the error when writes become blocked or the cause changes, and with undefined when they resume. */
 type Full = (why: CarillonError | undefined) => void
 
 /** The calls that other users of the store need. */
@@ -19,7 +19,7 @@ export type SharedStore = Pick<Store, 'getMany' | 'cursor' | 'write'>
 
 export class RetryingStore {
   readonly store: Store
-  /** The same as a Store. */
+  /** This wrapper with the method signatures of `Store`. */
   readonly shared: SharedStore = {
     getMany: keys => this.getMany(keys),
     cursor: options => this.cursor(options),
@@ -30,9 +30,9 @@ export class RetryingStore {
   readonly #full: Full
   #recovery: Promise<void> | undefined
   #why: CarillonError | undefined
-  /** What was refused, and has not been carried out since: a database may open again, and refuse the same. */
+  /** The kinds of operation that have failed and not succeeded since. A database may reopen and still reject them. */
   readonly #refused = new Set<'read' | 'write'>()
-  /** How often the store was opened again, or read again: older cursors have ended. */
+  /** The number of recoveries so far. A recovery invalidates all open cursors. */
   #recoveries = 0
   readonly #stopping = new AbortController()
   /** The shared wait for the next try. */
@@ -45,7 +45,7 @@ export class RetryingStore {
     this.#full = full
   }
 
-  /** Why writes wait; undefined: they do not. */
+  /** The error that is blocking writes, if any. */
   get writesWait(): CarillonError | undefined {
     return this.#why
   }
@@ -62,7 +62,7 @@ export class RetryingStore {
     return this.#rereading(() => this.store.getMany(keys))
   }
 
-  /** In ascending order. After the store was opened again the cursor goes on with a newer snapshot. */
+  /** Opens an ascending cursor. If the store is reopened, the cursor resumes on a newer snapshot. */
   cursor(options: CursorOptions): StoreCursor {
     let inner = this.store.cursor(options)
     let recoveries = this.#recoveries
@@ -129,7 +129,7 @@ export class RetryingStore {
     }
   }
 
-  /** Stops waiting: writers that wait for space fail. */
+  /** Stops retrying. Blocked writes are rejected. */
   stop(): void {
     this.#stopping.abort()
   }
@@ -156,7 +156,7 @@ export class RetryingStore {
           return
         } catch (error) {
           if (!isPassing(error)) throw error
-          // A database that was full may have gone, or come back and be full.
+          // The cause can change, for example from a full database to an unreachable one.
           if (error.code !== this.#why?.code) this.#waitFor(error)
         }
       }
@@ -174,7 +174,7 @@ export class RetryingStore {
     this.#full(why)
   }
 
-  /** One pause for all that wait. */
+  /** Waits for the retry delay. All waiters share one timer. */
   #retry(): Promise<void> {
     this.#pause ??= sleep(this.#clock, this.#retryMs, this.#stopping.signal).then(() => {
       this.#pause = undefined
@@ -188,16 +188,16 @@ function stoppedMeanwhile(why: CarillonError): CarillonError {
   return new CarillonError(why.code, `The node stopped while ${state}. Unacknowledged changes are lost.`)
 }
 
-// --- Reads for callers: while the database is away a caller waits for a bounded time, and is then told. What the engine reads for its
-// own work waits on. A read that comes meanwhile begins only once the database is back, so that repeated calls do not pile up.
+// --- Reads for API calls. They time out while the database is unreachable, whereas the engine's own reads wait
+// indefinitely. A new read starts only once the database is back, so that retried calls do not pile up.
 
 interface Waiting {
-  /** When it was called, monotonic ms. */
+  /** The time of the call, in monotonic ms. */
   readonly since: number
-  /** Runs while the database is away, or was since the call. */
+  /** The timeout. It is set once the database is found to be unreachable. */
   timer: Timer | undefined
   hasWaited: boolean
-  /** Undefined: the read has begun. */
+  /** Starts the read. Undefined once the read has started. */
   begin: (() => void) | undefined
   readonly refuse: (error: CarillonError) => void
 }
@@ -213,13 +213,16 @@ export class CallerReads {
     this.#patienceMs = patienceMs
   }
 
-  /** Why the store waits; undefined: it goes on. A full one can be read. */
+  /**
+   * Sets or clears the store's current failure. Only an unreachable store blocks reads, because a full store is still
+   * readable.
+   */
   storeWaits(why: CarillonError | undefined): void {
     this.#away = isCarillonError(why, 'STORE_UNREACHABLE') ? why : undefined
     for (const each of this.#waiting) this.#look(each)
   }
 
-  /** Resolves with the read value; rejects with STORE_UNREACHABLE patienceMs after the call. */
+  /** Runs `read`. If the database is unreachable, rejects with STORE_UNREACHABLE `timeoutMs` after the call. */
   patiently<T>(read: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const over = (): void => {

@@ -1,9 +1,9 @@
 /**
  * Point-in-time snapshots of a store's task records, for backups.
  *
- * The state of a store is its index overlaid with the records in memory. A snapshot encodes the records in memory in one turn. The index
- * is copied on write: only spills change it, and a spill first saves the values that it is about to replace. Writers therefore never wait
- * for a reader, and pay nothing while no snapshot is open.
+ * The state of a store is its index overlaid with the records in memory. A snapshot encodes the records in memory in
+ * one turn. The index is copied on write: only flushes change it, and a flush first saves the values that it is about
+ * to replace. Writers therefore never wait for a reader, and pay nothing while no snapshot is open.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -26,16 +26,16 @@ interface SnapshotParts<R extends Run> {
   readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
 }
 
-/** Encoded records by id, which take precedence over the index. Null: the record did not exist. */
+/** Encoded records by ID, which take precedence over the index. Null means that the record did not exist. */
 type Overlay = Map<string, Uint8Array | null>
 
-/** A snapshot is abandoned once it has saved this much from spills, bytes. */
+/** A snapshot is abandoned once it has saved this many bytes of overwritten values. */
 const SAVED_BYTES_MAX = 512 * 1024 * 1024
 /** Approximate memory of an overlay entry without its value, bytes. */
 const ENTRY_BYTES = 150
 const TASK_PREFIX = allOf('t').gte[0]
 
-/** The open snapshots of a store. The spiller writes to the index through this class. */
+/** The open snapshots of a store. Flushes write to the index through this class. */
 export class Snapshots<R extends Run> {
   readonly #parts: SnapshotParts<R>
   readonly #open = new Set<Snapshot<R>>()

@@ -1,12 +1,15 @@
 /**
- * Spill: moves the live records of the oldest journal segment to the index, then drops the segment. In this order:
- * oldest first; a record's t/ key, its d/ key and the removal of the old d/ key are one batch; the last batch has the version vector and
- * is synced; only then the blobs are deleted. A record is written after all its changes so far are synced, so the index is never
- * ahead of the journal.
+ * Flushes the live records of the oldest journal segment to the index, and then deletes the segment. The order matters:
  *
- * A segment is written in chunks, so that commits (which acknowledge callers) go in between. Only the last batch is synced, and all before it
- * with it, by the contract of the port. A crash between chunks leaves an index that is newer than its version vector: replay skips the changes that a
- * record includes.
+ * - Segments are flushed oldest first.
+ * - A record is written only after its changes are synced, so the index is never ahead of the journal.
+ * - A record's t/ key, its d/ key and the deletion of its old d/ key are in one batch.
+ * - The last batch contains the version vector and is synced. The store port guarantees that this syncs earlier batches
+ *   too.
+ * - The blobs are deleted last.
+ *
+ * Records are written in chunks, so that journal commits can run in between. A crash between chunks leaves the index
+ * ahead of its version vector. That is safe, because replay skips the changes that a record already includes.
  */
 
 import { type CarillonError, isPassing, storeFailed } from '../../errors.ts'
@@ -24,7 +27,7 @@ import type { RetryingStore } from './retrying-store.ts'
 
 const CHUNK_RECORDS = 500
 const CHUNK_BYTES = 1024 * 1024
-/** The records of so many latest chunks are known. Fewer: a slow read of the index is repeated. */
+/** The number of recent chunks whose records are tracked. An index read that overlaps more chunks is repeated. */
 const CHUNKS_KNOWN = 8
 
 interface SpillParts<R extends Run> {
@@ -37,16 +40,16 @@ interface SpillParts<R extends Run> {
   readonly clearing: RangeClearing
   readonly newest: NewestIds
   readonly nextDue: NextDue
-  /** True if all changes of this segment and older ones are in their records; else they are applied, and `done` follows. */
+  /** Returns true if this segment and all older ones have no deferred changes. Otherwise starts applying them. */
   isSegmentApplied(segment: number): boolean
-  /** Writes the numbers of actors that a batch may name, and the disk does not have yet. */
+  /** Returns the writes for actors that are not on disk yet, because a batch may refer to them. */
   actorOps(): StoreOp[]
-  /** Operations for the version vectors and requests in the index when the segment is dropped. */
+  /** Returns the writes that persist the version vectors and the request log before the segment is deleted. */
   segmentOps(segment: JournalSegment): StoreOp[]
-  /** The index has the record as it was when it was encoded. */
+  /** Called after a record was written to the index. The record may have changed since it was encoded. */
   spilled(record: TaskRecord<R>): void
   failed(error: CarillonError): void
-  /** A segment is done: the next may begin, and callers that waited may go on. */
+  /** Called when a flush ends, so that the next one can start and waiting callers can resume. */
   done(): void
 }
 
@@ -58,9 +61,9 @@ export class Spiller<R extends Run> {
   #writing: Set<TaskRecord<R>> = new Set()
   /** The chunk or the last batch that is being written. */
   #batch: Promise<unknown> | undefined
-  /** The latest batches, as far as they were chunks; the last of them is batch number `count`. */
+  /** The records of the most recent consecutive chunks. The last one is batch number `count`. */
   #chunks: Array<readonly TaskRecord<R>[]> = []
-  /** The number of batches so far: readers of the index compare it. */
+  /** The number of batches written. Readers compare it to detect a concurrent flush. */
   count = 0
 
   constructor(parts: SpillParts<R>) {
@@ -76,7 +79,7 @@ export class Spiller<R extends Run> {
     return this.#writing.has(record)
   }
 
-  /** False if the index has these records as it had them when `count` was that number. */
+  /** Whether a flush may have written any of these records since `this.count` had the given value. */
   mayHaveChanged(count: number, places: ReadonlyArray<{ readonly id: string }>): boolean {
     const since = this.count - count
     if (since === 0) return false
@@ -85,12 +88,12 @@ export class Spiller<R extends Run> {
     return this.#chunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
   }
 
-  /** Resolves once the index has all that was about to be written at the call: readers need not wait for a whole segment. */
+  /** Resolves when the batch in flight is written, so that readers need not wait for a whole segment. */
   async batchWritten(): Promise<void> {
     await this.#batch?.catch(() => undefined)
   }
 
-  /** Starts if a closed segment may be spilled and no spill is under way. */
+  /** Starts a flush if one is due and none is running. */
   start(): void {
     const { clearing } = this.#parts
     if (this.#running !== undefined || this.#stopped) return
@@ -113,17 +116,17 @@ export class Spiller<R extends Run> {
     return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
   }
 
-  /** Resolves when no spill is under way; the next one starts only at the end of a turn. */
+  /** Resolves when no flush is running. The next flush starts only at the end of a turn. */
   async idle(): Promise<void> {
     while (this.#running !== undefined) await this.#running
   }
 
-  /** Begins no further chunk. */
+  /** Prevents further chunks from being written. */
   stop(): void {
     this.#stopped = true
   }
 
-  /** One segment at a time, so that callers waiting for idle() get a turn. */
+  /** Flushes a single segment, so that callers of `idle` can run between segments. */
   async #run(): Promise<void> {
     const { unspilled } = this.#parts
     await this.#clear()
@@ -143,7 +146,7 @@ export class Spiller<R extends Run> {
     return batch
   }
 
-  /** `chunk`: its records; undefined: it may have changed any. */
+  /** Records a completed batch. Without `chunk`, the batch may have changed any record. */
   #written(chunk?: readonly TaskRecord<R>[]): void {
     this.count++
     this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - CHUNKS_KNOWN), chunk]
@@ -159,7 +162,10 @@ export class Spiller<R extends Run> {
     }
   }
 
-  /** A replay makes a past run of its end and its record: so it is written before that record is cleared. Syncs the journal as well. */
+  /**
+   * Syncs the journal and writes the run history. This must precede clearing a range, because replay needs the records
+   * to rebuild the history.
+   */
   async #writePastRuns(): Promise<void> {
     const { store, journal, history } = this.#parts
     const { past } = history
@@ -171,7 +177,7 @@ export class Spiller<R extends Run> {
     stored()
   }
 
-  /** On a full disk callers fail after a while; a spill waits on. */
+  /** Waits for the journal to sync. Unlike API calls, a flush does not time out on a full disk. */
   async #drained(): Promise<void> {
     for (;;) {
       try {
@@ -225,7 +231,10 @@ export class Spiller<R extends Run> {
     return value.length + 64
   }
 
-  /** In a mesh a record may come back after it was dropped in this same segment: it takes over the tombstone's keys. */
+  /**
+   * Returns the due time under which the ID is indexed. In a mesh, a dropped record can return, and then takes over its
+   * tombstone's keys.
+   */
   #indexedDueOf(record: TaskRecord<R>): number {
     const { memory } = this.#parts
     if (!memory.replicated) return record.indexedDue
@@ -236,7 +245,10 @@ export class Spiller<R extends Run> {
     return tombstone.indexedDue
   }
 
-  /** The last batch: ended tasks, their kept runs, the version vector, and where the journal now begins. */
+  /**
+   * Writes the last batch, with deletions, recent results, run history, the version vector and the new start of the
+   * journal.
+   */
   async #finish(segment: JournalSegment): Promise<void> {
     const { store, journal, memory, history, meta } = this.#parts
     const { tombstones } = memory
@@ -250,7 +262,7 @@ export class Spiller<R extends Run> {
       if (Number.isFinite(record.indexedDue)) {
         ops.push({ type: 'del', key: dueKey(record.range, record.indexedDue, record.id) })
       }
-      // The index no longer has the record: a new one of this id writes both keys anew.
+      // Both keys are being deleted, so a new record with this ID must write them again.
       record.indexedDue = Number.NaN
     }
     const kept = history.takeOps(this.#out)
@@ -275,9 +287,9 @@ export class Spiller<R extends Run> {
 
 const NO_VALUE = new Uint8Array(0)
 
-// --- Ranges whose records were deleted: from then on the index does not count for them. It is cleared once the journal entry of the
-// deletion is synced, and before any later record is written to it. After a crash it is cleared again: all later records of the
-// range are in the journal behind that entry, as segments are spilled in order.
+// --- Tracks deleted ranges, whose index entries must be ignored until they are cleared. A range is cleared after its
+// deletion is synced to the journal, and before any newer record is flushed. Clearing it again after a crash is safe:
+// segments are flushed in order, so all newer records are still in the journal.
 
 const LETTERS = ['t', 'd', 'e', 'r'] as const
 
@@ -286,14 +298,14 @@ interface Clearable {
 }
 
 export class RangeClearing {
-  /** How often each was deleted. */
+  /** The number of pending deletions of each range. */
   readonly #pending = new Map<number, number>()
 
   get isDue(): boolean {
     return this.#pending.size > 0
   }
 
-  /** True while the index does not count for the range. */
+  /** Whether the range's index entries must be ignored. */
   has(range: number): boolean {
     return this.#pending.has(range)
   }
@@ -302,7 +314,7 @@ export class RangeClearing {
     this.#pending.set(range, (this.#pending.get(range) ?? 0) + 1)
   }
 
-  /** As they are now. */
+  /** A snapshot of the pending deletions. */
   get pending(): ReadonlyMap<number, number> {
     return new Map(this.#pending)
   }
@@ -318,7 +330,7 @@ export class RangeClearing {
   }
 }
 
-/** Deletes everything of the range from the index. */
+/** Deletes a range's tasks, due times and recent results from the index. */
 export async function clearRange(store: Clearable, range: number): Promise<void> {
   for (const letter of LETTERS) await store.clear(allOfRange(letter, range))
 }

@@ -13,7 +13,7 @@ import type { TaskStore } from './task-store.ts'
 /** Records that one read of the index returns. Most ranges have no staged record. */
 const PAGE = 16
 
-/** Writes an item, and returns its parts. `now`: epoch ms. */
+/** Writes a staged item, and returns the records that hold its parts. `now` is in epoch ms. */
 export function stage<R extends Run>(
   store: TaskStore<R>,
   range: number,

@@ -1,16 +1,15 @@
 /**
- * The task store: every record that is in memory, the journal before it, and the index behind it.
+ * The task store combines the records in memory, the journal and the index.
  *
- * Most tasks die young: they are made and end in the journal, and the index never sees them. What still lives when
- * its journal segment is the oldest is written to the index (store/spill); it then leaves memory unless somebody
- * holds it (armed, running, pinned).
+ * Most tasks are short-lived and never reach the index. A task that outlives its journal segment is flushed to the
+ * index (spill.ts). Its record is then evicted from memory unless it has a timer, is running or is pinned.
  *
- * Every change of a record goes through created() or updated(): its caller changes the record first, it is journaled
- * here, and `afterSync` tells when that counts. Here stand what a node does of its own, the start and the end; reading
- * stands in index-reader.ts, and what a store of a mesh does for others in mesh-records.ts.
+ * To change a record, modify it and then call `created` or `updated`, which journal the change. `afterSync` reports
+ * when the change is durable. This file handles local writes, startup and shutdown. Reads are in index-reader.ts, and
+ * replication support is in mesh-records.ts.
  *
- * In a mesh, look-ups return the draft of a strict task, and its changes are proposed instead of journaled (drafts.ts). Queries of users
- * must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
+ * In a mesh, lookups return the draft of a strict task, and its changes are proposed instead of journaled (drafts.ts).
+ * User queries must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
  */
 
 import { type CarillonError, invariant } from '../../errors.ts'
@@ -56,34 +55,40 @@ export interface TaskStoreOptions {
   readonly ranges: number
   readonly journal: JournalOptions
   readonly history: HistoryOptions
-  /** Undefined: none are kept. */
+  /** The run history's limits. Undefined disables the run history. */
   readonly past?: PastRunsOptions | undefined
   /** How long a requestId is remembered, ms. */
   readonly requestWindowMs: number
-  /** How often a full disk is tried again, ms. */
+  /** The interval between write retries while the disk is full. */
   readonly fullRetryMs: number
-  /** Segments that may wait for a spill before callers have to. More: longer bursts at full speed, more memory. */
+  /**
+   * The number of unflushed segments above which callers must wait. A higher limit absorbs longer bursts but uses more
+   * memory.
+   */
   readonly segmentsWaitingMax: number
-  /** Set broken journal blobs aside at the start, and become a new store. */
+  /** If true, startup skips corrupt journal blobs and takes a new store ID. */
   readonly repair: boolean
-  /** It lies in a database, where journal blobs may be missing that its server has lost. */
+  /** True if the backend is a database server, which may have lost journal blobs. */
   readonly isInDatabase: boolean
-  /** The store is part of a mesh. A store without a mesh is converted, for good. */
+  /** True for a mesh member. An existing standalone store is converted permanently. */
   readonly replicated: boolean
-  /** In a mesh: how long an ended record waits for stores that lack its end, ms. The same at each start. */
+  /**
+   * How long a mesh member retains a finished record for replicas that have not seen it finish. This must not change
+   * between restarts.
+   */
   readonly endedKeepMs: number
-  /** Most bytes of ended records in memory; beyond it the oldest are dropped before all stores have their end. */
+  /** The memory limit for finished records. Beyond it, the oldest are dropped without waiting for all replicas. */
   readonly endedBytesMax: number
 }
 
 export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
-  /** The name of this node; undefined: it is alone, and has that of its store. */
+  /** The name of this node. Undefined on a standalone node, which uses its store ID. */
   readonly node?: string | undefined
   /** True while the record must stay in memory though the index has it. */
   holds(record: TaskRecord<R>): boolean
-  /** A dead task is no longer kept. */
+  /** Called when a dead task exceeds its retention limit. */
   evictedDead(taskId: string): void
-  /** Why writes wait; undefined: they go on. */
+  /** Called with the error when writes become blocked, and with undefined when they resume. */
   full(why: CarillonError | undefined): void
   /** In a mesh: the present state of every saved range. Called when a journal segment is closed. */
   rangeStates?(): Iterable<readonly [range: number, state: RangeState]>
@@ -92,14 +97,16 @@ export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
 export interface OpenedStore {
   readonly replayedChanges: number
   readonly cut: readonly number[]
-  /** Undefined: nothing is missing. */
+  /** The period whose changes are missing from the journal, if any. */
   readonly lack: Lack | undefined
   readonly fresh: boolean
   /** In a mesh: the ranges' states on disk. */
   readonly states: ReadonlyMap<number, RangeState>
-  /** In a mesh: ranges with records, with a state or without. */
+  /** In a mesh, the ranges that have records, whether or not they have a saved state. */
   readonly withRecords: ReadonlySet<number>
-  /** Ids of dead tasks that are no longer kept: in a mesh they are dropped once it has started. */
+  /**
+   * The IDs of dead tasks that exceeded their retention limit during replay. A mesh member drops them after startup.
+   */
   readonly evictedDead: readonly string[]
 }
 
@@ -109,7 +116,7 @@ interface Ports {
   readonly random: Random
 }
 
-/** Each answer of a database takes a while, and a start needs hundreds: those that are asked for at once come together. */
+/** Startup needs hundreds of database reads. Concurrent reads share a round trip. */
 const READS_AT_ONCE = 256
 const STRICT = { policy: { guarantee: 'exactly-once' } } as const
 const NOT_STRICT = { policy: { guarantee: 'at-least-once' } } as const
@@ -128,7 +135,7 @@ export class TaskStore<R extends Run> {
   readonly copies: PastCopies | undefined
   readonly #clearing = new RangeClearing()
   readonly #restartData: RestartData
-  /** Dead tasks that were too many already when the store was read. */
+  /** The dead tasks that were evicted during replay. Undefined after startup. */
   #evictedEarly: string[] | undefined = []
   readonly #newest = new NewestIds()
   readonly nextDue = new NextDue()
@@ -140,7 +147,7 @@ export class TaskStore<R extends Run> {
   #reader!: IndexReader<R>
   #spiller!: Spiller<R>
   #snapshots!: Snapshots<R>
-  /** Actors below this number are on the disk. */
+  /** The number of entries of the actor table that are on disk. */
   #actorsStored = 0
 
   constructor(ports: Ports, options: TaskStoreOptions, host: TaskStoreHost<R>) {
@@ -158,7 +165,7 @@ export class TaskStore<R extends Run> {
     }
     this.#callerReads = new CallerReads(ports.clock, options.journal.fullPatienceMs)
     this.#retrying = new RetryingStore(ports.store, ports.clock, options.fullRetryMs, why => {
-      // A start reads before there is a journal.
+      // The journal does not exist yet during the first reads at startup.
       this.#journal?.setFull(why)
       this.#callerReads.storeWaits(why)
       host.full(why)
@@ -169,11 +176,11 @@ export class TaskStore<R extends Run> {
     this.copies = past && new PastCopies(past, this.#pastReader as PastReader, this.#retrying)
   }
 
-  /** Takes a new boot of the opened store, and replays what earlier boots left in the journal. */
+  /** Starts a new boot on the open store, and replays the journal. */
   async start(): Promise<OpenedStore> {
     const { store, clock, random } = this.#ports
     const { repair, ranges, replicated, endedKeepMs, isInDatabase, journal } = this.options
-    // On a disk a power cut may do so, where not each commit is synced.
+    // A power failure can also leave gaps on a local disk, unless every commit is synced.
     const goesOnBehindGaps = (isInDatabase || journal.durability === 'interval') && (await hasGap(store))
     const renew = repair || (replicated && goesOnBehindGaps)
     const identity = await startIdentity({ store, random }, { ranges, renew, replicated })
@@ -219,12 +226,12 @@ export class TaskStore<R extends Run> {
     const atOnce = isInDatabase ? READS_AT_ONCE : 1
     const count = identity.meta.ranges
     const withRecords = replicated ? await this.#reader.rangesWithRecords(count, atOnce) : new Set<number>()
-    // The due loader looks for nothing where nothing is.
+    // Let the due loader skip the empty ranges.
     for (let range = 0; replicated && range < count; range++)
       if (!withRecords.has(range)) this.nextDue.lookFor(range)
     await this.#newest.read(store, withRecords, idHeadOf(now), atOnce)
     for (const [range] of memory.ranges()) withRecords.add(range)
-    // Also a range without tasks may have had some that have ended.
+    // A range without tasks can still have run history.
     if (replicated) await this.copies?.open([...withRecords, ...this.#restartData.states.keys()])
     const evictedDead = this.#evictedEarly ?? []
     this.#evictedEarly = undefined
@@ -240,7 +247,7 @@ export class TaskStore<R extends Run> {
     }
   }
 
-  /** Replayed records count as missing in the index. */
+  /** Marks all replayed records as unflushed. */
   #adopt(): void {
     const { live, tombstones } = this.#memory
     for (const record of live.values()) this.#unspilled.add(record, ADOPTED_SEGMENT)
@@ -254,7 +261,7 @@ export class TaskStore<R extends Run> {
     }
   }
 
-  /** From here on it can be written. */
+  /** Creates the components that writes need. */
   #prepare(identity: Identity): void {
     const journal = this.#journal
     const memory = this.#memory
@@ -298,7 +305,7 @@ export class TaskStore<R extends Run> {
     return this.#identity
   }
 
-  /** This node, as others know it; undefined: it keeps no past runs, and has no name for them. */
+  /** This node's name in the run history, or undefined if the history is disabled. */
   get node(): string | undefined {
     return this.history.past?.startNodes.node
   }
@@ -315,17 +322,17 @@ export class TaskStore<R extends Run> {
     return this.#memory.size
   }
 
-  /** Why writes wait, for a full disk or a database that is away; undefined: they do not. */
+  /** The error that is blocking writes, such as a full disk or an unreachable database. Undefined if writes work. */
   get writesWait(): CarillonError | undefined {
     return this.#retrying.writesWait
   }
 
-  /** For others' keys: who writes there waits out a full disk as the journal does. */
+  /** Store access for other modules' keys. Their writes are retried on a full disk, like the journal's. */
   get shared(): SharedStore {
     return this.#retrying.shared
   }
 
-  /** True while the journal grows faster than the index takes it: who makes tasks has to wait. */
+  /** True while flushing lags behind the journal. Calls that create tasks must wait then. */
   get isBehind(): boolean {
     return this.#journal.segmentsWaiting > this.options.segmentsWaitingMax
   }
@@ -334,14 +341,14 @@ export class TaskStore<R extends Run> {
     return this.#memory.rangeOf(id, known)
   }
 
-  // --- reading: callers are told with STORE_UNREACHABLE if the database is away for long
+  // --- reading (reads for API calls reject with STORE_UNREACHABLE during a long database outage)
 
-  /** Every record in memory, but for ended ones, and follow-ups that wait for their range. */
+  /** Returns all records in memory, except finished records and outbox records. */
   records(): IterableIterator<TaskRecord<R>> {
     return this.#memory.live.values()
   }
 
-  /** The record if it is in memory; 'absent' if it certainly is nowhere; undefined if the index must be asked. */
+  /** Returns the record if it is in memory, 'absent' if it does not exist, or undefined if the index must be read. */
   peek(id: string): TaskRecord<R> | 'absent' | undefined {
     const draft = this.#mesh?.drafts.find(id)
     if (draft !== undefined) return draft.gone ? 'absent' : draft
@@ -349,7 +356,7 @@ export class TaskStore<R extends Run> {
     return typeof record === 'object' ? this.working(record) : record
   }
 
-  /** The record if it is in memory; the index may have one all the same. */
+  /** Returns the record if it is in memory. Otherwise, the record may still exist in the index. */
   inMemory(id: string): TaskRecord<R> | undefined {
     const record = this.#mesh?.drafts.find(id) ?? this.#memory.live.get(id)
     return record === undefined || record.gone ? undefined : this.working(record)
@@ -401,7 +408,7 @@ export class TaskStore<R extends Run> {
     return { range, definition: strict ? STRICT : NOT_STRICT }
   }
 
-  /** The life of the id that ended last, as far as it is still known; undefined if the id is new. */
+  /** Returns the latest known generation of a task ID, or undefined if none is known. */
   lastLifeOf(id: string): number | undefined {
     const memory = this.#memory
     const before =
@@ -410,12 +417,12 @@ export class TaskStore<R extends Run> {
     return this.history.find(id)?.life
   }
 
-  /** The records of these ids, from memory or the index. Loaded ones are in memory from now on. */
+  /** Returns the records with these IDs, loading them from the index into memory if necessary. */
   load(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     return this.#callerReads.patiently(() => this.loadForEngine(ids))
   }
 
-  /** The same, however long it takes. */
+  /** Like `load`, but waits indefinitely for an unreachable database. */
   loadForEngine(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const loading = this.#loadStored(ids)
     return this.#mesh === undefined
@@ -425,7 +432,7 @@ export class TaskStore<R extends Run> {
         )
   }
 
-  /** The same without drafts. */
+  /** Like `load`, but ignores drafts. */
   loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const known = ids.map(id => this.#reader.peek(id))
     if (known.includes(undefined) || this.#mesh?.hasNoDeferred === false)
@@ -443,7 +450,7 @@ export class TaskStore<R extends Run> {
     return this.#reader.load(ids)
   }
 
-  /** Lets a record go that was loaded and is no longer needed, if the index has it as it is. */
+  /** Evicts a record from memory if it is not in use and the index has its current state. */
   release(given: TaskRecord<R>): void {
     const memory = this.#memory
     const record = given.tenure === undefined ? given : memory.find(given.range, given.id)
@@ -461,48 +468,53 @@ export class TaskStore<R extends Run> {
     this.#host.evicted(draft)
   }
 
-  /** The due index of a range from an instant (or position) on. What is written meanwhile may show or not. */
+  /** Opens a cursor on a range's due-time index. The cursor may or may not see concurrent writes. */
   dueCursor(range: number, from: Uint8Array): StoreCursor {
     return this.#reader.dueCursor(range, from)
   }
 
-  /** Turns a page of due keys into records; the loaded ones are in memory from now on. */
+  /** Loads the records for a page of due-time index keys into memory. */
   loadDue(keys: readonly Uint8Array[]): Promise<DueEntry<R>[]> {
     return this.#reader.loadDue(keys)
   }
 
-  /** The due loader opens a cursor only after that (engine/timers/due-loader.ts). */
+  /**
+   * Resolves when the flush batch in flight is written. The due loader waits for this before it opens a cursor
+   * (engine/timers/due-loader.ts).
+   */
   spillWritten(): Promise<void> {
     return this.#spiller.batchWritten()
   }
 
-  /** Resolves when no spill is under way. */
+  /** Resolves when no flush is running. */
   spillsIdle(): Promise<void> {
     return this.#spiller.idle()
   }
 
-  /** Ended runs of a task that are kept, newest first. */
+  /** Returns a task's retained finished runs, newest first. */
   endedRuns(id: string, record: TaskRecord<R> | undefined, limit: number): Promise<EndedRun[]> {
     return this.#callerReads.patiently(() => this.#reader.endedRuns(id, record, limit))
   }
 
-  /** Ended runs of tasks that go on, in this order, as far as they are kept. */
+  /** Returns the requested finished runs of active tasks in order, omitting runs that are no longer retained. */
   endedAt(wanted: ReadonlyArray<{ readonly id: string; readonly instant: number }>): Promise<EndedRun[]> {
     return this.#callerReads.patiently(() => this.#reader.endedAt(wanted))
   }
 
-  /** The last runs of tasks that have ended, as far as they are kept. */
+  /** Returns the last runs of finished tasks, omitting runs that are no longer retained. */
   lastRuns(ids: readonly string[]): Promise<EndedRun[]> {
     return this.#callerReads.patiently(() => this.#reader.lastRuns(ids))
   }
 
-  /** What callers ask of past runs is answered as other reads are; with `otherwise` if none are kept. */
+  /** Reads the run history with the usual timeout for API calls. Returns `fallback` if the history is disabled. */
   readPast<T>(read: (past: PastReader) => Promise<T>, otherwise: T): Promise<T> {
     const past = this.#pastReader
     return past === undefined ? Promise.resolve(otherwise) : this.#callerReads.patiently(() => read(past))
   }
 
-  /** A page of all tasks in the order of (range, id), or of one range, after the given one; `end` is where the next begins. */
+  /**
+   * Returns a page of tasks sorted by (range, ID), optionally from one range. `end` is the cursor for the next page.
+   */
   page(
     after: RecordKey | undefined,
     limit: number,
@@ -513,17 +525,17 @@ export class TaskStore<R extends Run> {
 
   // --- writing
 
-  /** The actor that the next change of the task will be written under: versions name it. */
+  /** Returns the actor of the task's next change, which callers need to build a version. */
   actorOf(task: Subject): number {
     return this.#mesh?.drafts.for(task)?.writer.actor ?? this.#changes.actorOf(task.range)
   }
 
-  /** Removes the task's last run from the ended tasks. For a proposed change, its publication does that. */
+  /** Removes the task from the recent results. For a proposed change, this happens on publication instead. */
   forgetEnd(record: TaskRecord<R>): void {
     if (this.#mesh?.drafts.for(record) === undefined) this.history.remove(record.id)
   }
 
-  /** A new record, or a new definition of one: journals it. */
+  /** Journals a new record, or a new definition of an existing record. */
   created(record: TaskRecord<R>): void {
     const drafts = this.#mesh?.drafts.for(record)
     if (drafts !== undefined) return this.mesh.drafts.created(drafts, record)
@@ -542,7 +554,10 @@ export class TaskStore<R extends Run> {
     this.#mesh?.created(record)
   }
 
-  /** The record was changed: journals what `update` names of it. `dropped`: its task has ended, and it goes. */
+  /**
+   * Journals the parts of a modified record that `update` lists. With `update.dropped`, the task has finished and its
+   * record is removed.
+   */
   updated(record: TaskRecord<R>, update: Update<R>): void {
     invariant(!record.gone, 'an ended record does not change')
     const drafts = this.#mesh?.drafts.for(record)
@@ -568,9 +583,9 @@ export class TaskStore<R extends Run> {
     const { runs = [] } = update
     const mesh = this.#mesh
     if (mesh !== undefined && !(isPlainEnd(update) && mesh.isOverAtOnce(record))) {
-      // With its times: the record stays, and is the same on every store.
+      // Include the schedule position, because the record is retained and must be identical on every replica.
       record.raiseClosed()
-      // A spread would cost more than to write the change.
+      // Avoid an object spread in the common case. It would cost more than encoding the change.
       const timed = isPlainEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
       const whole = withOpenRuns(record, timed)
       writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
@@ -586,7 +601,7 @@ export class TaskStore<R extends Run> {
     this.#unspilled.remove(record)
     this.#memory.live.delete(record.id)
     record.gone = true
-    // With its last run its earlier ones stay for a while (History.add).
+    // If the task ended with a run, its earlier runs are retained along with that run (History.add).
     if (record.kept.length > 0 && runs.length === 0) this.history.removeRecurring(record)
     if (record.definition.recurring) this.history.past?.successes.forget(record)
     if (!Number.isNaN(record.indexedDue)) {
@@ -595,7 +610,10 @@ export class TaskStore<R extends Run> {
     }
   }
 
-  /** What has ended of the record is closed; who is alone drops it as well, in a mesh it stays until all have it. */
+  /**
+   * Closes the record's finished runs. A standalone store prunes them now, and a mesh member waits until all replicas
+   * have them.
+   */
   closed(record: TaskRecord<R>): void {
     if (this.#mesh === undefined) record.close()
     else this.#mesh.closed(record)
@@ -605,18 +623,18 @@ export class TaskStore<R extends Run> {
     this.#journal.afterSync(callback)
   }
 
-  /** The end of a turn: commits what came, and spills if there is something old. */
+  /** Called at the end of a turn. Commits the new changes, and starts an index flush if one is due. */
   flush(): void {
     this.#journal.flush()
     this.#spiller.start()
   }
 
-  /** It is about to stop: nobody waits for space any more. */
+  /** Stops retrying blocked writes, in preparation for shutdown. */
   stopWaiting(): void {
     this.#retrying.stop()
   }
 
-  /** Syncs what is there, and closes. */
+  /** Syncs pending changes and closes the store. */
   async stop(): Promise<void> {
     if (this.#journal !== undefined) {
       if (this.#retrying.writesWait === undefined) await this.#journal.drain().catch(() => undefined)
@@ -625,19 +643,19 @@ export class TaskStore<R extends Run> {
       this.#spiller.stop()
       await this.spillsIdle()
       this.#journal.stop()
-      // Without that word the next start is a careful one: no end fails for it.
+      // A failure here is harmless. Without the marker, the next startup assumes a crash.
       if (this.#retrying.writesWait === undefined) await endInOrder(this.#ports.store).catch(() => undefined)
     }
     await this.#ports.store.close()
   }
 
-  // --- of a mesh: see mesh-records.ts
+  // --- mesh members only (see mesh-records.ts)
 
   get actors(): Actors {
     return this.#identity.startIds
   }
 
-  /** Numbers this store's changes; to be set before the first of them. */
+  /** Sets the sink that numbers local changes. It must be set before the first change. */
   set sink(sink: ChangeSink | undefined) {
     if (this.#changes instanceof MeshChanges) this.#changes.sink = sink
   }
@@ -662,7 +680,7 @@ export class TaskStore<R extends Run> {
     return this.#mesh?.drafts.in(range)?.records.get(id) ?? this.stored(range, id)
   }
 
-  /** The same without drafts. */
+  /** Like `recordIn`, but ignores drafts. */
   stored(range: number, id: string): TaskRecord<R> | undefined {
     return this.#memory.find(range, id)
   }
@@ -671,7 +689,7 @@ export class TaskStore<R extends Run> {
     return this.#memory.range(range)?.staged ?? NO_RECORDS
   }
 
-  /** The numbers of actors that the disk does not know yet. */
+  /** Returns the writes for actors that are not on disk yet. */
   #actorOps(): StoreOp[] {
     const { startIds } = this.#identity
     const ops = startIds.count === this.#actorsStored ? [] : actorOps(startIds, this.#actorsStored)
@@ -679,10 +697,10 @@ export class TaskStore<R extends Run> {
     return ops
   }
 
-  /** A new life of an id whose ended record is still here, or still in the index. */
+  /** Replaces the previous generation of an ID, whose record is still in memory or in the index. */
   #succeed(before: TaskRecord<R>, record: TaskRecord<R>): void {
     record.indexedDue = before.indexedDue
-    // A tombstone's segment says when it may go; it is in no list.
+    // A tombstone is not in the unflushed list. Its `segment` only says when it can be removed.
     if (!before.gone) this.#unspilled.remove(before)
     this.#memory.tombstones.delete(before.id)
     before.gone = true
@@ -693,21 +711,21 @@ export class TaskStore<R extends Run> {
     this.#unspilled.add(record, this.#journal.segment)
   }
 
-  /** While the store is read nothing can be journaled yet. */
+  /** Evictions during replay are queued, because nothing can be journaled yet. */
   #evictedDead(taskId: string): void {
     if (this.#evictedEarly === undefined) this.#host.evictedDead(taskId)
     else this.#evictedEarly.push(taskId)
   }
 }
 
-/** The commonest change of all: a run has ended, and its task with it. */
+/** Detects the most common change: one run ends, and its task finishes with it. */
 function isPlainEnd({ runs, times, register, request }: Update): boolean {
   return runs?.length === 1 && times !== true && register === undefined && request === undefined
 }
 
 /**
- * The times of a change say that the instants of the open runs were reached: those that no change names yet come along,
- * or a crash would take them for done.
+ * Adds unjournaled, unfinished runs to an update that writes the schedule position. The position says that their
+ * occurrences were reached, so crash recovery would otherwise treat them as finished.
  */
 function withOpenRuns<R extends Run>(record: TaskRecord<R>, update: Update<R>): Update<R> {
   if (update.times !== true || !record.runs.some(isUnwritten)) return update

@@ -1,14 +1,15 @@
 /**
- * The due loader: only tasks that are due soon are in memory; the others are in the due index, which is read by a cursor that moves
- * ahead of time. Ten million tasks for next month cost no memory.
+ * Loads tasks from the due-time index shortly before they are due. Tasks for later stay on disk and use no memory.
  *
- * Rule (trace 22): each range has a position; every index entry at or before it is in memory, or was
- * passed over. To move it: (i) raise it in memory, so that records spilled from now on below it stay in memory; (ii) wait for the
- * batch that a spill is writing; (iii) open the cursor, and load what lies between. A load that stops early, for lack of
- * room, lowers the position to the last entry it read.
+ * Invariant (trace 22): each range has a position, and every index entry up to it is in memory or marked for reloading.
+ * The position advances in three steps:
  *
- * A due record that found no room in the queue, and left memory, was passed over. The range's mark is at or before the first such
- * entry; when there is room, everything between the mark and the position is read again.
+ * 1. Raise it in memory, so that earlier records stay in memory when they are flushed.
+ * 2. Wait for the flush batch in flight.
+ * 3. Open a cursor and load the entries in between. If memory runs out, lower the position to the last entry read.
+ *
+ * A due record is evicted if the run queue is full. The range's reload mark is at or before the first such entry. Once
+ * the queue has room, the entries between the mark and the position are read again.
  */
 
 import { getF64 } from '../../lib/bytes.ts'
@@ -19,36 +20,39 @@ import type { NextDue } from '../store/index-bounds.ts'
 import { dueFrom, dueIdOf } from '../store/keys.ts'
 
 export interface DueLoaderOptions {
-  /** How far ahead entries are in memory, ms. More: more memory, fewer cursors. */
+  /** How far ahead tasks are loaded. A longer time uses more memory but fewer cursors. */
   readonly aheadMs: number
-  /** No more records are loaded beyond this number in memory. More: more memory. */
+  /** Loading pauses while this many records are in memory. */
   readonly loadedMax: number
   readonly pageMax: number
-  /** So many ranges are read at once, and above 1 the first pages of all. More: a start over a network waits for fewer answers. Default: 1. */
+  /**
+   * The number of ranges read concurrently, 1 by default. Above 1, the first pages of all ranges are also read
+   * together, which saves round trips to a database.
+   */
   readonly rangesAtOnce?: number
 }
 
-/** The task store as the due loader needs it. */
+/** The part of the task store that the due loader uses. */
 export interface DueLoaderStore<R extends Run> {
   readonly size: number
   readonly nextDue: NextDue
-  /** Resolves once the index has all that a spill was about to write at the call. */
+  /** Resolves when the flush batch in flight is written. */
   spillWritten(): Promise<void>
-  /** The range's due index from that key on. */
+  /** Opens a cursor on the range's due-time index. */
   dueCursor(range: number, from: Uint8Array): StoreCursor
   loadDue(keys: readonly Uint8Array[]): Promise<ReadonlyArray<{ readonly record: TaskRecord<R> | undefined }>>
-  /** Lets a record leave memory unless it is held. */
+  /** Evicts a record from memory unless it is in use. */
   release(record: TaskRecord<R>): void
 }
 
 interface DueLoaderHost<R extends Run> {
-  /** A record was loaded, or found in memory. */
+  /** Called for each record that the scan loads or finds in memory. */
   loaded(record: TaskRecord<R>): void
-  /** Records in memory that never leave it: they take no room from those that are due. */
+  /** Returns the number of records that are never evicted. They do not count towards `loadedMax`. */
   staying?(): number
-  /** True if the queue has room for records that were passed over. */
+  /** Whether the run queue has room for evicted due records. */
   wantsBack(): boolean
-  /** All passed-over entries are about to be read again; the returned function is called with true if they were. */
+  /** Called before the evicted records are reloaded. The returned function receives true if the reload was complete. */
   readAgain(): (whole: boolean) => void
 }
 
@@ -57,21 +61,21 @@ interface Position {
   id: string
 }
 
-/** How far a read came, and when the first entry beyond is due, if known. */
+/** The position at which a scan stopped, and the due time of the next entry if it is known. */
 interface Reached {
   readonly position: Position
   readonly next: number
 }
 
-/** What is due then is read by the first move, also without room. */
+/** Entries with this due time are loaded by the first scan, even beyond the memory limit. */
 export const FIRST_DUE = -8_640_000_000_000_000
 
-/** The offset of the instant in a due key. */
+/** The byte offset of the timestamp in a due-time key. */
 export const DUE_AT = 3
 const PAGES_A_TURN = 8
-/** Most ranges have few entries that are due soon, and later ones would be read in vain. */
+/** The first page is small, because most ranges have few entries that are due soon. */
 const FIRST_PAGE_MAX = 32
-/** A move that stopped for lack of room goes on when this share of loadedMax is free. */
+/** A scan that hit the memory limit resumes when this fraction of `loadedMax` is free. */
 const ROOM_SHARE = 1 / 8
 
 export class DueLoader<R extends Run> {
@@ -80,17 +84,17 @@ export class DueLoader<R extends Run> {
   readonly #options: DueLoaderOptions
   readonly #host: DueLoaderHost<R>
   #positions: Position[] = []
-  /** By range. */
+  /** The position from which each range must be reloaded. */
   readonly #marks = new Map<number, Position>()
   #running: Promise<void> | undefined
-  /** Ranges that are being read for the first time up to their position. */
+  /** The ranges whose position has been raised, but whose entries are still loading. */
   readonly #reading = new Set<number>()
-  /** By range: from where on it has to be read once more. */
+  /** For each rewound range, the due time from which it must be read again. */
   readonly #rewound = new Map<number, number>()
   #hungry = false
   #stopped = false
   #nextRange = 0
-  /** Everything due before this is in memory, or was passed over. */
+  /** Every task due before this time is in memory or marked for reloading. */
   reachedTo = NOT_YET
 
   constructor(
@@ -108,33 +112,33 @@ export class DueLoader<R extends Run> {
     this.#positions = Array.from({ length: ranges }, () => ({ due: NOT_YET, id: '' }))
   }
 
-  /** True if the index entry of this record would not be read again: the record has to stay in memory. */
+  /** Whether the loader has passed this index entry. If so, the record must stay in memory. */
   covers(range: number, due: number, id: string): boolean {
     if (due === NEVER) return false
     return !isBefore(this.#positions[range] as Position, { due, id })
   }
 
-  /** Every entry of the range that is due by then has been in memory. */
+  /** Whether all of the range's entries up to `due` have been loaded. */
   isRead(range: number, due: number): boolean {
     const isUnderWay = this.#reading.has(range) || this.#rewound.has(range)
     return !isUnderWay && (this.#positions[range] as Position).due > due
   }
 
-  /** Records that are due then or later have left memory, and have to come back. */
+  /** Makes the loader read the range again from `due`, because those records were evicted. */
   rewind(range: number, due: number): void {
     this.#rewound.set(range, Math.min(due, this.#rewound.get(range) ?? due))
     this.reachedTo = NOT_YET
   }
 
-  /** A due record without room in the queue has left memory: it is read again when there is room. */
+  /** Marks a due record that was evicted because the run queue is full. It is reloaded when there is room. */
   passedOver(range: number, due: number, id: string): void {
-    // Reading begins after the mark.
+    // Reading starts after the mark, so shorten the ID to include this entry.
     this.#mark(range, { due, id: id.slice(0, -1) })
   }
 
   /**
-   * Moves ahead, or reads again, if that is worth it, and nothing is under way. Returns the work that it began: its errors (a
-   * broken record, a failed disk) are for the caller.
+   * Starts loading ahead or reloading, if that is needed and no scan is running. The caller must handle errors from the
+   * returned promise.
    */
   advance(now: number): Promise<void> | undefined {
     if (this.#running !== undefined || this.#stopped) return undefined
@@ -168,11 +172,11 @@ export class DueLoader<R extends Run> {
     if (mark === undefined || isBefore(position, mark)) this.#marks.set(range, position)
   }
 
-  /** Moves every range up to `target`, a few pages each in turn, so that none waits for another's backlog. */
+  /** Advances all ranges to `target` round-robin, so that one range's backlog does not delay the others. */
   async #move(target: number): Promise<void> {
     const { rangesAtOnce = 1 } = this.#options
     let behind = this.#positions.map((_, range) => range)
-    // The first range is the one where the last move ended for lack of room.
+    // Start with the range at which the last scan hit the memory limit.
     behind = [...behind.slice(this.#nextRange), ...behind.slice(0, this.#nextRange)]
     if (rangesAtOnce > 1 && this.#room >= behind.length * FIRST_PAGE_MAX) {
       const areThere = await Promise.all(behind.map(range => this.#advanceRange(range, target, 1)))
@@ -203,13 +207,13 @@ export class DueLoader<R extends Run> {
     this.reachedTo = target
   }
 
-  /** Reads a range up to the target; false if more than a few pages are left. */
+  /** Reads a range towards `target`. Returns false if it stopped early at the page or memory limit. */
   async #advanceRange(range: number, target: number, pages = PAGES_A_TURN): Promise<boolean> {
     const from = this.#positions[range] as Position
     if (from.due >= target) return true
     this.#positions[range] = { due: target, id: '' }
     const { nextDue } = this.#store
-    // Records written there from now on stay in memory.
+    // No read is needed. Records flushed below the new position stay in memory.
     if (nextDue.of(range) >= target) return true
     nextDue.lookFor(range)
     this.#reading.add(range)
@@ -224,7 +228,7 @@ export class DueLoader<R extends Run> {
     return reached.position.due >= target
   }
 
-  /** Reads passed-over entries range by range, while there is room. */
+  /** Reloads the evicted due records range by range, while there is room. */
   async #readAgain(): Promise<void> {
     const done = this.#host.readAgain()
     let whole = false
@@ -235,7 +239,7 @@ export class DueLoader<R extends Run> {
         // The mark may have been lowered while other ranges were read.
         const mark = this.#marks.get(range) as Position
         const target = endOf(this.#positions[range] as Position)
-        // Entries passed over meanwhile set the mark anew.
+        // A record that is evicted during the read sets a new mark.
         this.#marks.delete(range)
         let reached = mark
         try {
@@ -251,7 +255,7 @@ export class DueLoader<R extends Run> {
     }
   }
 
-  /** Loads entries after `from` and before `target`, while `goesOn`. */
+  /** Loads the entries after `from` and before `target`, as long as `shouldContinue` returns true. */
   async #read(
     range: number,
     from: Position,
@@ -290,7 +294,10 @@ export class DueLoader<R extends Run> {
   }
 }
 
-/** An instant after every entry up to the position. Later entries of the same instant are read as well, and released. */
+/**
+ * Returns an exclusive time bound that covers the position. Later entries with the same due time are read too, and then
+ * released.
+ */
 function endOf({ due, id }: Position): number {
   return id === '' ? due : due + Math.max(Math.abs(due) * Number.EPSILON, Number.MIN_VALUE)
 }

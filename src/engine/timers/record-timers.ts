@@ -1,10 +1,9 @@
 /**
- * The record timers: records are armed here, and the engine wakes up when they are due. Their host decides what happens then.
+ * Timers for task records. They wake the engine when a record is due.
  *
- * There is a wheel for each precision class. On an idle engine each class is served on its instant; on a busy one a class may
- * wait up to half of what its users granted, so that one wake-up serves many records. A class so makes work cheaper under load,
- * and costs no lateness otherwise. A sleep is at most a second, and the clock is read at its end, so a jump of the wall clock is
- * noticed within that time.
+ * Each precision class has its own timing wheel. On an idle engine, every timer fires on time. Under load, a timer may
+ * be delayed by up to half of its precision, so that one wake-up handles many records. The engine sleeps for at most a
+ * second and then reads the wall clock, so it detects a clock jump within that time.
  */
 
 import { wholeSecondWithin } from '../../lib/earliest-timer.ts'
@@ -14,30 +13,30 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import { TimingWheel } from './timing-wheel.ts'
 
 export interface RecordTimersOptions {
-  /** Longest sleep, ms. More: fewer wake-ups when idle, later notice of a clock jump. */
+  /** The longest sleep. A higher value means fewer idle wake-ups, but slower detection of clock jumps. */
   readonly sleepMsMax: number
-  /** Most records handled before the engine does other work. */
+  /** The maximum number of records handled between checks of `sliceMs`. */
   readonly sliceMax: number
-  /** A slice also ends after this time, ms. */
+  /** The timers yield to other work after running for this long. */
   readonly sliceMs: number
 }
 
 interface RecordTimersHost<R extends Run> {
-  /** The record's instant has come; it is no longer armed. */
+  /** Called when a record's timer fires. The record is no longer armed. */
   due(record: TaskRecord<R>, now: number): void
-  /** The records of one wake-up were handled. */
+  /** Called after the records of one wake-up have been handled. */
   slept(now: number): void
   clockJumped(byMs: number): void
 }
 
 const CLASSES: readonly Precision[] = ['high', 'normal', 'low']
-/** The share of its grant that a class may wait under full load. */
+/** Under full load, a timer may be delayed by this fraction of its precision. */
 const SLACK_SHARE = 0.5
-/** Below this share of busy time no class waits; from BUSY_FULL on each waits in full. */
+/** Timers are not delayed below this utilization. The delay grows to its maximum at BUSY_FULL. */
 const BUSY_FROM = 0.5
 const BUSY_FULL = 0.9
 const BUSY_WINDOW_MS = 250
-/** A record's timer is its wheel's handle and the index of the wheel, as one number. */
+/** `record.timer` is `handle * WHEELS + wheelIndex`. */
 const WHEELS = 4
 
 export class RecordTimers<R extends Run> {
@@ -83,7 +82,10 @@ export class RecordTimers<R extends Run> {
     this.#timer = undefined
   }
 
-  /** The wall clock, epoch ms. A step back is noticed at once, because runs would otherwise start early and new calls would look too old. */
+  /**
+   * Returns the wall clock in epoch ms. A backward jump is detected immediately, because runs would otherwise start
+   * early and new calls would look too old.
+   */
   now(): number {
     const now = this.wall.now()
     if (now - this.#clock.now() <= GRAIN_MS) return now
@@ -97,12 +99,12 @@ export class RecordTimers<R extends Run> {
     this.#sleep()
   }
 
-  /** Reads the wall clock without waiting for the next wake-up. */
+  /** Reads the wall clock and fires the due timers immediately. */
   wakeNow(): void {
     if (!this.#stopped) this.#wake()
   }
 
-  /** Arms the record for an instant, and disarms it for any other. */
+  /** Sets the record's timer to `at`, replacing any existing timer. */
   arm(record: TaskRecord<R>, at: number): void {
     if (record.timer >= 0) this.disarm(record)
     const index = CLASSES.indexOf(record.definition.policy.precision)
@@ -118,12 +120,15 @@ export class RecordTimers<R extends Run> {
     record.timer = -1
   }
 
-  /** The engine worked from `from` to now, monotonic ms: the classes wait according to its load. */
+  /**
+   * Records that the engine was busy from `from` (monotonic ms) until now. The load determines how long timers may be
+   * delayed.
+   */
   worked(from: number): void {
     this.#busy.add(from, this.#clock.monotonic())
   }
 
-  /** Sets the timer for the next instant to serve. */
+  /** Schedules the next wake-up. */
   #sleep(): void {
     if (this.#stopped) return
     const now = this.wall.now()
@@ -141,7 +146,7 @@ export class RecordTimers<R extends Run> {
   }
 
   #wake(): void {
-    // A record that was armed earlier in this turn, or in the slice before, has set another one, which would go on waking beside the next.
+    // Cancel any timer that `arm` has set in the meantime. It would otherwise start a second wake-up loop.
     this.#timer?.cancel()
     this.#timer = undefined
     this.wakeUps++
@@ -151,7 +156,7 @@ export class RecordTimers<R extends Run> {
     this.#host.slept(this.wall.now())
     this.worked(from)
     if (more && !this.#stopped) {
-      this.#wakeAt = Number.NEGATIVE_INFINITY // a slice is coming: arm() need not set a timer
+      this.#wakeAt = Number.NEGATIVE_INFINITY // A wake-up is queued, so arm() need not set a timer.
       this.#clock.defer(() => this.#wake())
     } else {
       this.#sleep()
@@ -165,7 +170,7 @@ export class RecordTimers<R extends Run> {
     this.#host.clockJumped(jump)
   }
 
-  /** True if more records are due than one slice may handle. */
+  /** Fires the due timers. Returns true if the time slice ended before all had fired. */
   #serve(from: number): boolean {
     const { sliceMax, sliceMs } = this.#options
     const due: TaskRecord<R>[] = []
@@ -206,15 +211,14 @@ class BusyShare {
   }
 }
 
-// --- The wall clock as the timers see it: the monotonic clock plus an offset that is re-read at every wake-up (at
-// least each second). Between two readings time runs evenly and with fractions; a step of the system's clock shows as
-// a jump and nothing else.
+// --- The timers' wall clock: the monotonic clock plus an offset that is refreshed at every wake-up. Between refreshes,
+// it advances smoothly with sub-millisecond precision.
 //
-// now() is never ahead of the system's clock at its millisecond, so what is due by it is due for the handler too.
+// now() is never ahead of the system clock, so a handler never sees its run start early.
 
-/** A reading that differs by more than this is a jump worth telling, ms. */
+/** A larger change of the offset is reported as a clock jump. */
 const JUMP_MS = 1000
-/** The system's clock shows whole milliseconds: readings differ by up to one without any change. */
+/** The system clock has whole milliseconds, so the measured offset can vary by this much without a real change. */
 const GRAIN_MS = 1.5
 
 export class WallClock {
@@ -226,16 +230,16 @@ export class WallClock {
     this.#offset = clock.now() - clock.monotonic()
   }
 
-  /** Epoch ms with a fraction. */
+  /** Returns fractional epoch milliseconds. */
   now(): number {
     return this.#clock.monotonic() + this.#offset
   }
 
-  /** Reads the system's clock again; returns by how much it jumped, ms, or 0. */
+  /** Refreshes the offset from the system clock. Returns the size of a clock jump in ms, or 0. */
   read(): number {
     const offset = this.#clock.now() - this.#clock.monotonic()
     const change = offset - this.#offset
-    // A later reading within the same millisecond is the truer one: the offset only loses what was cut off.
+    // Truncation to milliseconds only lowers the measured offset, so the higher reading is more accurate.
     if (change > 0 || change < -GRAIN_MS) this.#offset = offset
     return Math.abs(change) > JUMP_MS ? change : 0
   }

@@ -1,25 +1,25 @@
 /**
- * TimingWheel: items by due time, for some millions of items in memory.
+ * Orders millions of in-memory items by due time.
  *
- * A hierarchical timing wheel (G. Varghese and T. Lauck, Hashed and Hierarchical Timing Wheels, SOSP 1987): five levels of 256
- * slots, the lowest 1 ms wide, each next one 256 times wider, 34 years together; later items are in an overflow list. An item is
- * on the level of the highest digit, in base 256, in which its millisecond differs from the wheel's own. So everything on one
- * level comes before everything on the next, equal instants share a slot in the order of `add`, and a bitmap of occupied slots
- * finds the next one without ticks in between.
+ * This is a hierarchical timing wheel (G. Varghese and T. Lauck, Hashed and Hierarchical Timing Wheels, SOSP 1987). It
+ * has five levels of 256 slots. The lowest slots are 1 ms wide and each level is 256 times wider, which covers 34
+ * years. Later items go to an overflow list. An item's level is the highest base-256 digit in which its time differs
+ * from the wheel's time. Each level therefore precedes the next, and equal times share a slot in insertion order. A
+ * bitmap finds the next occupied slot without ticking.
  *
- * Slots alone are exact to 1 ms. Items of the current millisecond, or of the past, are outside the slots, in `run` (a queue in
- * order of due, for nearly all of them) and `late` (a heap, for those out of order): so the order is exact to the fraction, no
- * item is early, and a backlog at one instant costs no more than others.
+ * Items that are due in the current millisecond or earlier leave the slots. Most go to `#run`, a sorted queue.
+ * Out-of-order items go to `#late`, a heap. The order is therefore exact below 1 ms, no item fires early, and many
+ * items with the same time cost nothing extra.
  *
- * add and cancel are O(1), but O(log n) for out-of-order items of the current millisecond. An item takes 20 bytes in typed arrays
- * and its reference. The arrays grow by doubling, which takes some 10 ms at a million items, and do not shrink. There is no
- * clock, timer or callback inside: the caller says what time it is.
+ * `add` and `cancel` are O(1), or O(log n) for items in the heap. An item takes 20 bytes in typed arrays, plus its
+ * reference. The arrays grow by doubling (about 10 ms at a million items) and never shrink. The wheel has no clock or
+ * timer. The caller passes in the time.
  */
 
 const LEVELS = 5
 const SLOTS = 256
 const OVERFLOW = LEVELS * SLOTS
-/** Nodes below this belong to the slots: each is the head of its slot's ring. Items come after. */
+/** Nodes below this index are the sentinel heads of the slots' circular lists. */
 const FIRST = OVERFLOW + 1
 const WORDS = SLOTS / 32
 /** Milliseconds in a slot, by level. */
@@ -27,7 +27,7 @@ const WIDTH = Array.from({ length: LEVELS }, (_, level) => SLOTS ** level)
 /** Milliseconds in all levels together. */
 const REACH = SLOTS ** LEVELS
 
-/** The value of `next` for an item outside the slots; `prev` is then its position there. */
+/** Values of `#next` for an item in the queue or the heap. `#prev` then holds its index there. */
 const IN_RUN = -1
 const IN_LATE = -2
 
@@ -40,9 +40,9 @@ const GENERATIONS_MAX = 2 ** 25
 
 export class TimingWheel<T> {
   #size = 0
-  /** The wheel's own time, in whole ms: every item in a slot comes after it. Only rebase sets it back. */
+  /** The wheel's current time in whole ms. Every item in a slot is later. Only `rebase` moves it backwards. */
   #tick = 0
-  /** By level: the tick without its lowest level + 1 digits. */
+  /** For each level, the current tick without its lowest `level + 1` base-256 digits. */
   readonly #block = new Float64Array(LEVELS)
 
   #prev: Int32Array
@@ -50,26 +50,28 @@ export class TimingWheel<T> {
   #due: Float64Array
   #generation: Uint32Array
   readonly #items: Array<T | undefined> = new Array(FIRST).fill(undefined)
-  /** Freed nodes, linked by `next`; 0: none. */
+  /** The head of the free list, which is linked through `#next`, or 0 if the list is empty. */
   #free = 0
   /** The first node that was never used. */
   #fresh = FIRST
 
-  /** A bit for each occupied slot, and by level a bit for each of their words that is not 0. */
+  /** A bitmap of occupied slots. `#summary` has one bit for each non-zero word, per level. */
   readonly #occupied = new Int32Array(LEVELS * WORDS)
   readonly #summary = new Int32Array(LEVELS)
-  /** The earliest due of the items put in a slot since it was last empty: a lower bound, as that item may be cancelled. */
+  /** A lower bound on each slot's earliest due time. It is not updated when that item is cancelled. */
   readonly #earliest = new Float64Array(FIRST)
 
-  /** Nodes [head, end) in order of due; 0 for cancelled ones. */
+  /** The queue of ready nodes in [head, end), sorted by due time. Cancelled entries are 0. */
   #run = new Int32Array(64)
   #runHead = 0
   #runEnd = 0
   #runCount = 0
-  /** The latest due put in `run` since `run` and `late` were last both empty: earlier items go to `late`. */
+  /**
+   * The latest due time added to the queue since the queue and the heap were both empty. Earlier items go to the heap.
+   */
   #runTail = Number.NEGATIVE_INFINITY
 
-  /** A binary heap by due, then by order of `add`. */
+  /** A binary heap of out-of-order ready nodes, by due time and then insertion order. */
   #late = new Int32Array(64)
   #lateDue = new Float64Array(64)
   #lateSequence = new Float64Array(64)
@@ -112,7 +114,7 @@ export class TimingWheel<T> {
     return generation * NODES_MAX + node
   }
 
-  /** True if the item was there; false if it was returned or cancelled before, even if its node was reused. */
+  /** Removes an item. Returns false if it has already fired or been cancelled, even if its node was reused. */
   cancel(handle: number): boolean {
     const node = this.#nodeOf(handle)
     if (node === 0) return false
@@ -140,15 +142,15 @@ export class TimingWheel<T> {
   }
 
   /**
-   * Appends at most `max` items with due <= now to `out`, in order of due, then of `add`; returns their number. If that is `max`,
-   * more may be due. `now` may be before an earlier one.
+   * Appends up to `max` due items to `out`, by due time and then insertion order, and returns their number. If that
+   * equals `max`, more may be due. `now` may move backwards.
    */
   advance(now: number, out: T[], max: number): number {
     const tick = tickOf(now)
     let count = 0
     while (count < max) {
       count += this.#takeReady(now, out, max - count)
-      // Items left there are not due yet, and those in slots come after them.
+      // Items left in the queue or the heap are not due yet, and items in slots are later still.
       if (this.#runCount + this.#lateCount > 0 || !this.#openNext(tick)) break
     }
     return count
@@ -173,7 +175,7 @@ export class TimingWheel<T> {
   /** The clock has jumped: rebuilds the wheel around the new time, and keeps every item and its handle. */
   rebase(now: number): void {
     const tick = tickOf(now)
-    // Items of one instant are together in one of these, so their order is kept.
+    // Items with equal due times are collected in insertion order, so the rebuild preserves it.
     const nodes = new Int32Array(this.#size)
     let count = 0
     for (let i = this.#runHead; i < this.#runEnd; i++) {
@@ -218,13 +220,13 @@ export class TimingWheel<T> {
     this.#generation[node] = generation
     this.#items[node] = undefined
     this.#size--
-    // A node that has used up its generations is never reused: no old handle may fit a new item.
+    // Retire a node whose generation counter is exhausted, so that an old handle can never match a new item.
     if (generation >= GENERATIONS_MAX - 1) return
     this.#next[node] = this.#free
     this.#free = node
   }
 
-  /** Puts a node in its place by due, after those of the same due. */
+  /** Inserts a node by due time, after any nodes with the same time. */
   #place(node: number, due: number): void {
     const tick = Math.floor(due)
     if (tick <= this.#tick) {
@@ -287,8 +289,8 @@ export class TimingWheel<T> {
   }
 
   /**
-   * If the first occupied slot begins at `tick` or before, moves to its beginning and distributes its items to lower levels, run
-   * and late. Otherwise moves to `tick`, and returns false. Run and late are empty.
+   * If the first occupied slot starts by `tick`, advances to it and cascades its items to lower levels. Otherwise
+   * advances to `tick` and returns false. The queue and the heap must be empty.
    */
   #openNext(tick: number): boolean {
     for (let level = 0; level < LEVELS; level++) {
@@ -297,7 +299,7 @@ export class TimingWheel<T> {
       const start = ((this.#block[level] as number) * SLOTS + digit) * (WIDTH[level] as number)
       return this.#open(level * SLOTS + digit, start, tick)
     }
-    // Like a slot, the overflow is opened where the levels begin to reach its first item, not at that item's due.
+    // The overflow list cascades as soon as its first item is within the span of the levels.
     return this.#open(OVERFLOW, Math.floor((this.#earliest[OVERFLOW] as number) / REACH) * REACH, tick)
   }
 
@@ -329,7 +331,7 @@ export class TimingWheel<T> {
     }
   }
 
-  /** Takes due items from run and late, merged; on a tie those of run are first, being older. */
+  /** Takes due items from the queue and the heap in order. The queue wins a tie, because its items are older. */
   #takeReady(now: number, out: T[], max: number): number {
     let count = 0
     while (count < max) {
@@ -356,7 +358,7 @@ export class TimingWheel<T> {
     return count
   }
 
-  /** The first node of run, which must not be empty. */
+  /** Returns the first node of the queue, which must not be empty. */
   #runFirst(): number {
     while (this.#run[this.#runHead] === 0) this.#runHead++
     return this.#run[this.#runHead] as number
@@ -378,7 +380,7 @@ export class TimingWheel<T> {
     this.#runTail = due
   }
 
-  /** Closes the gaps of taken and cancelled nodes; grows unless that freed half of the space. */
+  /** Compacts the queue, and doubles its capacity if it is more than half full. */
   #makeRoomInRun(): void {
     const old = this.#run
     if (this.#runCount > old.length / 2) this.#run = new Int32Array(old.length * 2)
@@ -403,7 +405,7 @@ export class TimingWheel<T> {
     this.#siftUp(this.#lateCount++, node, due, this.#sequence++)
   }
 
-  /** Fills the gap at `at` with the last entry. */
+  /** Removes the heap entry at index `at`. */
   #removeLate(at: number): void {
     const last = --this.#lateCount
     if (at === last) return

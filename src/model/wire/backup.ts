@@ -4,7 +4,7 @@ import type { ChildNotice } from '../task/notices.ts'
 import type { TaskView } from '../task/views.ts'
 import type { CopiedRuns } from './history.ts'
 
-/** A consistent cut: one snapshot on each node that owns ranges. */
+/** A set of mutually consistent snapshots, one on each node that owns ranges. */
 export interface BackupCut {
   readonly id: string
   readonly snapshots: readonly NodeSnapshot[]
@@ -33,7 +33,7 @@ export interface BackupRead {
 export interface BackupPage {
   readonly tasks: readonly BackupTask[]
   readonly notices: ReadonlyArray<{ readonly to: string; readonly notice: Notice }>
-  /** `life`: the generation of the waiting task for which the completion was recorded. */
+  /** `life` is the generation of the waiting task for which the completion was recorded. */
   readonly completions: ReadonlyArray<Completion & { readonly to: string; readonly life: number }>
   /** Last runs of recurring tasks that the run history has only counted, or has expired. */
   readonly lastRuns: CopiedRuns['runs']

@@ -1,7 +1,6 @@
 /**
- * The calls from a client to an engine, apart from schedule: one JSON object each, answered by one. node.cancel(),
- * node.runs() and so on send them. CALLS describes each of them once: the types of requests and answers, the checks of
- * what comes over a channel, and the way that a call takes through a mesh follow from it.
+ * The RPC calls that an engine serves, except `schedule`. Each request and response is one JSON object. CALLS defines
+ * every call once. Its types, its input validation and its routing in a mesh are derived from that definition.
  */
 
 import type { CarillonError } from '../../errors.ts'
@@ -41,7 +40,7 @@ import type { CopiedRuns, NotedRun, NotesText, RunFilter } from './history.ts'
 import { areAsks, areCopies, areGrants, areKept, type PermitsResponse } from './limits.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
-/** Ranges as a text have this length for 65,536 of them. */
+/** The length of a base64 bitmap of 65,536 ranges. */
 const RANGES_TEXT_MAX = 10_924
 /** The most ids in one `outbox` call. */
 export const OUTBOX_IDS_MAX = 1000
@@ -67,22 +66,28 @@ const isEntryChange = check<EntryChange>(value => {
   const { entry, value: json, version } = (value ?? {}) as Partial<EntryChange>
   return isEntryName(entry) && json !== undefined && (version === null || isText(version))
 })
-/** The parts of these two are checked where they are read. */
+/** These two checks are shallow. The contents are validated where they are used. */
 const isObject = <T>(value: unknown): value is T => typeof value === 'object' && value !== null
 const isList = <T>(value: unknown): value is readonly T[] => Array.isArray(value)
 const orNone = <T>(is: Check<T>): Check<T | undefined> => check(value => value === undefined || is(value))
 
 const ID = { id: isText }
-/** `after`: the cursor of the page before. With `ranges` a node answers for those of them alone: nodes ask each other this way. */
+/**
+ * Paging fields. `after` is the previous page's cursor. Nodes use `ranges` to limit a query to some of a peer's ranges.
+ */
 const PAGE = { after: orNone(isText), limit: isNumber, ranges: orNone(isRanges) }
 
 export const CALLS = {
-  // --- Changes of one task. `copies`: stores that have the change. `firm`: no store can start the task any more.
+  // --- Changes to one task. `copies` is the number of replicas that have the change. `firm` means that no replica can
+  // still start the task.
   cancel: change({}, answer<Changed & { cancelled: boolean; firm: boolean }>()),
   pause: change({}, answer<Changed & { paused: boolean; firm: boolean }>()),
   resume: change({}, answer<Changed & { resumed: boolean }>()),
   trigger: change({}, answer<Changed & { run: string }>(), { adds: true }),
-  /** `at`: an instant, or a text of one or of a day, in `tz` or in the task's zone; left out: the next instant, or with `undo` all. */
+  /**
+   * `at` is a timestamp, or a date or time string in `tz` or the task's time zone. It defaults to the next occurrence,
+   * or to all skips with `undo`.
+   */
   skip: change(
     { at: orNone(isInstant), tz: orNone(isText), undo: orNone(isFlag) },
     answer<Changed & Skipped & { firm: boolean }>(),
@@ -97,11 +102,12 @@ export const CALLS = {
     answer<Changed & { run: string }>(),
     { adds: true },
   ),
-  /** Gives a run a message, JSON: a task id, or a run id. */
+  /** Sends a JSON message to a run. `id` is a task ID or a run ID. */
   send: change({ name: isText, value: isText }, answer<Changed & { run: string }>(), { adds: true }),
   /**
-   * A task of an export (model/task/options/export.ts): its definition and its record, in base64. `fired`: occurrences that its `max` counts.
-   * `known`: nothing was done, as there is a task of that id: what is exported is scheduled.
+   * Restores an exported task (model/task/options/export.ts) from its base64 definition and record. `fired` is the
+   * number of occurrences that count towards `max`. The status `known` means that the ID exists and nothing was
+   * changed, so the caller schedules the task instead.
    */
   restore: change(
     { definition: isText, record: orNone(isText), paused: orNone(isFlag), fired: orNone(isCount) },
@@ -109,7 +115,10 @@ export const CALLS = {
   ),
   /** Gives a restored task its pending messages from a backup. */
   'restore-inbox': change({ inbox: isObject<Inbox> }, answer<Changed>()),
-  /** Runs past instants of a recurring task (engine/requests/backfill.ts). Texts are read in its zone. */
+  /**
+   * Runs past occurrences of a recurring task (engine/requests/backfill.ts). Strings are parsed in the task's time
+   * zone.
+   */
   backfill: change(
     {
       since: isInstant,
@@ -121,23 +130,25 @@ export const CALLS = {
     answer<BackfillView>(),
   ),
 
-  // --- Questions about one task.
+  // --- Queries about one task.
   task: question({}, answer<{ task: TaskView | null }>()),
-  /** Runs of a task, newest first: open ones and those still kept. */
+  /** Returns a task's unfinished and retained runs, newest first. */
   runs: question({ limit: isNumber }, answer<{ runs: readonly RunView[] }>()),
-  /** Answered when the task (or run id) has ended; at once if it has. */
+  /** Waits until the task or run has finished, and returns the run. */
   result: question({}, answer<{ run: RunView }>(), { waits: 'without limit' }),
-  /** The same, answered at once: null if it has not ended. */
+  /** Like `result`, but returns null instead of waiting. */
   end: question({}, answer<{ run: RunView | null }>()),
   /** The lines of run.log, for the task's latest runs or one run id. */
   logs: question({}, answer<{ logs: RunLog }>()),
-  /** Why the task ran, runs, or does not run: at an instant, or by its id the run of one; else the latest. */
+  /**
+   * Explains why the task did or did not run. `at` or a run ID selects the occurrence, which defaults to the latest.
+   */
   explain: question({ at: orNone(isNumber) }, answer<{ explanation: Explanation }>()),
   /** Whether that attempt of the run still counts: it has not been taken over, cancelled or ended. */
   owned: question({ attempt: isCount, fence: orNone(isText) }, answer<{ owned: boolean }>()),
   /**
-   * What came for a run from outside, if that are more entries than `known`: for the node that has its handler, and not its task. In
-   * base64, as handlers are told (steps.ts).
+   * Returns a run's incoming step entries, such as messages, in base64 (steps.ts), if there are more than `known`. The
+   * caller runs the handler but does not own the task.
    */
   news: question({ known: isCount }, answer<{ news: string | null }>()),
   /**
@@ -159,28 +170,34 @@ export const CALLS = {
   /** The strict follow-ups among `ids` that the range of `id` may still deliver. */
   outbox: question({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 
-  // --- Lists of all tasks and runs. `after` null: the last page.
-  /** Tasks in the order of (range, id). `ranges`: those that the page covers, up to `after`, if ranges were asked for. */
+  // --- Listings of tasks and runs. `after` is null on the last page.
+  /**
+   * Lists tasks by (range, ID). If the request has `ranges`, the response names the ranges that the page covers up to
+   * `after`.
+   */
   tasks: listing(
     { filter: isObject<TaskFilter>, ...PAGE },
     answer<{ tasks: readonly TaskView[]; after: string | null; ranges?: string | undefined }>(),
   ),
-  /** Past runs, newest first. */
+  /** Lists the run history, newest first. */
   history: listing(
     { filter: isObject<RunFilter>, ...PAGE },
     answer<{ runs: readonly RunView[]; after: string | null }>(),
   ),
-  /** How many runs ended, by handler and hour. Of the filter `since`, `until` and `name` count. */
+  /** Counts finished runs by handler and hour. Only the filter's `since`, `until` and `name` apply. */
   'run-counts': listing(
     { filter: isObject<RunFilter>, ranges: PAGE.ranges },
     answer<{ counts: readonly RunCount[] }>(),
   ),
-  /** A page of all past runs as they are stored, for a backup. */
+  /** Returns a page of the run history in its storage format, for a backup. */
   'copy-history': listing({ after: PAGE.after, ranges: PAGE.ranges }, answer<CopiedRuns>()),
-  /** Such a page, of any mesh, or a part of one: answered when all stores of its ranges have synced it. */
+  /**
+   * Restores all or part of a `copy-history` page from any mesh. Responds once all replicas of its ranges have synced
+   * it.
+   */
   'restore-history': listing({ copy: isObject<CopiedRuns>, ranges: PAGE.ranges }, answer<Nothing>()),
 
-  // --- Backups (engine/requests/backup-cut.ts). `backup` is the id of the cut.
+  // --- Backups (engine/requests/backup-cut.ts). `backup` is the ID that `backup-open` returned.
   'backup-open': listing({}, answer<BackupCut>()),
   'backup-read': ofNode(
     { backup: isText, node: isText, after: PAGE.after, piece: orNone(isText) },
@@ -193,72 +210,79 @@ export const CALLS = {
     answer<{ snapshot?: Omit<NodeSnapshot, 'node'> }>(),
   ),
 
-  // --- Settings of the whole mesh (settings.ts). `known`: the hash of the caller's text; the answer is null if that is still the one.
-  /** A setting, by the id of its task. */
+  // --- Shared settings (settings.ts). `known` is the hash of the caller's copy. The response is null if that copy is
+  // current.
+  /** Reads a setting by the ID of its hidden task. */
   setting: question({ known: orNone(isText) }, answer<{ setting: string | null }>()),
   /**
-   * Changes an entry of a setting, or brings back what the owner lacks: `joins` is the text of another setting. `version`: that of the
-   * entry from now on; null: there is none.
+   * Changes one entry, or merges the serialized setting `joins` into the owner's copy. Returns the entry's new version,
+   * or null if it does not exist.
    */
   'change-setting': change(
     { change: orNone(isEntryChange), joins: orNone(isText) },
     answer<{ version: string | null }>(),
   ),
-  /** Answered once the setting is another than the `known` one. */
+  /** Waits until the setting differs from `known`. */
   'watch-setting': ofNode(
     { name: isSettingName, known: orNone(isText), waitMs: isNumber },
     answer<{ setting: string | null }>(),
     { waits: 'up to waitMs' },
   ),
 
-  // --- The node that is asked, and its mesh.
-  /** `own`: without the status of other nodes. */
+  // --- Calls about the receiving node and its mesh.
+  /** With `own`, the status of other nodes is omitted. */
   status: ofNode({ own: orNone(isFlag) }, answer<{ status: StatusView }>()),
   /**
-   * Whether the mesh takes work through this node: answered once it does, and after `waitMs` in any case. `missing`: what it waits
-   * for, in words. `isShutOut`: every node refuses this one, which does not pass by itself.
+   * Waits up to `waitMs` for this node to become ready. `missing` describes what it is waiting for. `isShutOut` means
+   * that all other nodes reject it, so waiting will not help.
    */
   ready: ofNode(
     { waitMs: isNumber },
     answer<{ ready: boolean; missing: string | null; isShutOut: boolean }>(),
   ),
-  /** Batches of events on these topics (events.ts) that came after the place `after`; answered when there are some. */
+  /** Long-polls for event batches on these topics (events.ts), after the cursor `after`. */
   watch: ofNode(
     { topics: areTopics, after: orNone(isText), waitMs: isNumber },
     answer<{ after: string; batches: readonly string[] }>(),
     { waits: 'up to waitMs' },
   ),
-  /** Gives up a call that waits. */
+  /** Cancels a waiting call. */
   forget: ofNode({ call: isCount }, answer<Nothing>()),
-  /** The addresses of the live members of the mesh; none from a node that is alone. */
+  /** Returns the addresses of the live members. The list is empty on a standalone node. */
   peers: ofNode({}, answer<{ addresses: readonly string[] }>()),
-  /** A join token of this node for one other, valid for ttlMs. */
+  /** Creates a join token for one other node, valid for `ttlMs`. */
   token: ofNode({ ttlMs: orNone(isNumber) }, answer<{ token: string }>()),
-  /** The owners and stores of all ranges; with an id, of its range. */
+  /** Returns the owners and replicas of all ranges, or only of the range of `id`. */
   ring: ofNode({ id: orNone(isText) }, answer<{ ring: RingView }>()),
-  /** Removes stores that are not live from the roster, for good: one by its id, or all such stores of a node. Ids may be cut. */
+  /**
+   * Permanently removes unreachable members from the roster. `who` is a store ID or a node ID, and may be abbreviated.
+   */
   'forget-stores': ofNode({ who: isText }, answer<{ forgotten: readonly ForgottenStore[] }>()),
-  /** Tells all nodes to start nothing for so long. */
+  /** Stops all nodes from starting runs for `forMs`. */
   freeze: ofNode({ forMs: isNumber, why: orNone(isText) }, answer<{ freeze: FreezeView }>()),
   thaw: ofNode({}, answer<Thawed>()),
-  /** Asks all nodes how far the freeze has taken hold. */
+  /** Collects the progress of the freeze from all nodes. */
   frozen: ofNode({}, answer<FreezeProgress>()),
   /** Clients of version 0.3.0 ask for the members older than that version. The list is empty, because such members are rejected. */
   older: ofNode({}, answer<{ nodes: readonly string[] }>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: ofNode({}, answer<{ drain: DrainView }>(), { isLocal: true }),
-  /** Lets this store decide about strict tasks from now on, as most of those that did are lost. */
+  /** Restarts the Raft group from this member after a majority of the voters was lost. */
   recover: ofNode({}, answer<{ missed: readonly string[] }>(), { isLocal: true }),
-  /** Stop taking and starting work, let running attempts end for graceMs, then abort them, sync, and close. */
+  /**
+   * Stops accepting and starting work, waits up to `graceMs` for running attempts, aborts the rest, syncs and closes.
+   */
   close: ofNode({ graceMs: isNumber }, answer<Nothing>(), { isLocal: true }),
 
-  // --- Calls of nodes to each other.
-  /** The node's wall clock, epoch ms. `group`: null where there is no mesh yet. `name`: what people call it. */
+  // --- Calls between nodes.
+  /**
+   * Returns the node's wall clock in epoch ms and its display name. `group` is null until the node belongs to a mesh.
+   */
   clock: ofNode(
     {},
     answer<{
       now: number
-      /** Most of the clocks that the node has measured agree with its own. Missing from older versions. */
+      /** True if a majority of the measured clocks agree with this node's clock. Older versions omit it. */
       isConfirmed?: boolean
       group?: KnownVoters | null
       /** Version 0.3.0 omits the list. Later versions may add names. */
@@ -267,15 +291,15 @@ export const CALLS = {
       freeze?: FreezeState | 'unheard'
     }>(),
   ),
-  /** The freeze that the asking node knows, for the one that the asked node has then. */
+  /** Sends the caller's freeze state, and returns the receiver's state after merging. */
   'freeze-state': ofNode({ state: orNone(isFreezeState) }, answer<NodeFreeze>()),
-  /** The part of a task that this node has, for the owner. */
+  /** Returns what this node knows about a task. The task's owner sends this call. */
   known: ofNode(ID, answer<KnownTask>()),
-  /** The notes that this node has of the run of an instant, for the task's owner. */
+  /** Returns this node's attempt notes for one occurrence. The task's owner sends this call. */
   noted: ofNode({ ...ID, at: isNumber }, answer<NotedRun>()),
-  /** A page of all that this node has of these ranges since then, for a store that has copied their tasks. */
+  /** Returns a page of these ranges' run history, for a replica that has copied their tasks. */
   'past-runs': ofNode({ ranges: isRanges, since: isNumber, after: PAGE.after }, answer<CopiedRuns>()),
-  /** Notes of runs, and runs that no change tells of, for a store of their ranges: keys and values in base64. */
+  /** Sends attempt notes and unjournaled runs to another replica, in base64. */
   'run-notes': ofNode(
     { notes: isList<NotesText>, runs: isList<CopiedRuns['runs'][number]> },
     answer<Nothing>(),
@@ -291,11 +315,11 @@ type Changed = { id: string; copies: number }
 type Nothing = Record<string, never>
 
 export type Method = keyof typeof CALLS
-/** The methods of that kind. */
+/** The names of the calls of one kind. */
 export type MethodOf<K extends Kind> = {
   [M in Method]: (typeof CALLS)[M]['kind'] extends K ? M : never
 }[Method]
-/** The fields of a request beside its method, and beside the requestId of a change. */
+/** A request's fields, excluding its method and its request ID. */
 export type CallFields<M extends Method> = Checked<(typeof CALLS)[M]['fields']>
 export type CallRequest<M extends Method = Method> = {
   [Each in M]: { readonly method: Each } & CallFields<Each> &
@@ -303,16 +327,16 @@ export type CallRequest<M extends Method = Method> = {
 }[M]
 export type CallAnswers = { [M in Method]: Readonly<(typeof CALLS)[M]['answer']> }
 
-/** A call about one task, which the owner answers. */
+/** A call about one task, which the task's owner handles. */
 export type TaskRequest = CallRequest<MethodOf<'change' | 'question'>>
 export type TasksRequest = CallRequest<'tasks'>
 
-/** A change, made once by the caller's library, and repeated unchanged until it has an answer. */
+/** Identifies a mutating request. The client resends the request unchanged until it gets a response. */
 export interface ChangeRequest {
-  /** requestId: the caller (16 hex digits) and its own number for the request. */
+  /** The caller's ID (16 hex digits). Together with `n`, it forms the request ID. */
   readonly caller: string
   readonly n: number
-  /** Epoch ms at the caller. */
+  /** When the request was created, in epoch ms by the caller's clock. */
   readonly madeAt: number
 }
 
@@ -320,11 +344,11 @@ export interface TaskFilter {
   readonly state?: TaskView['state'] | undefined
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  /** Nodes of earlier versions pass over it. */
+  /** Older nodes ignore this filter. */
   readonly tenant?: string | undefined
   /** The idempotency key. */
   readonly key?: string | undefined
-  /** With the records, for an export. */
+  /** If true, the encoded records are included, for an export. */
   readonly whole?: boolean | undefined
 }
 
@@ -493,28 +517,31 @@ export type EngineEvent =
       readonly error: WireError | null
     }
 
-// --- The description of a call.
+// --- Call definitions.
 
 /**
- * `change`, `question`: about the task `id`, so its owner answers, behind the caller's earlier changes of that task; a change has a
- * requestId. `listing`: about all tasks, so the asked node gathers it from all. `node`: the asked node answers, also before its mesh
- * takes work.
+ * Determines how a call is routed.
+ *
+ * - `change`, `question`: the owner of the task `id` handles the call, after the caller's earlier changes to that task.
+ *   A change has a request ID.
+ * - `listing`: the receiving node collects the results from the mesh.
+ * - `node`: the receiving node responds itself, even before it is ready.
  */
 type Kind = 'change' | 'question' | 'listing' | 'node'
 
 interface Traits {
-  /** A repetition under another requestId would make the change once more. */
+  /** The call is not idempotent: a retry with a new request ID would apply it again. */
   readonly adds?: true
-  /** Its answer may take long: the engine is told when nobody waits for it any more. */
+  /** The call can block, so the client notifies the engine when it stops waiting. */
   readonly waits?: 'up to waitMs' | 'without limit'
-  /** Only the node's own process may ask for it. */
+  /** Only the node's own process may make this call. */
   readonly isLocal?: true
 }
 
 interface Call<K extends Kind = Kind, F extends Checks = Checks, A = unknown> extends Traits {
   readonly kind: K
   readonly fields: F
-  /** Only its type counts. */
+  /** Carries the response type. The value is always undefined. */
   readonly answer: A
 }
 
@@ -546,23 +573,23 @@ function answer<A>(): A {
   return undefined as A
 }
 
-/** Undefined: a method that this version does not know, which the engine refuses. */
+/** Returns a call's definition, or undefined if this version does not know the method. */
 export function callOf(method: string): Call | undefined {
   return Object.hasOwn(CALLS, method) ? CALLS[method as Method] : undefined
 }
 
-/** By method: any request may have a field `id`, and only of these it was checked. */
+/** Decides by method, because any request can contain an `id` but only these kinds have it validated. */
 export function isAboutTask(request: CallRequest): request is TaskRequest {
   const kind = callOf(request.method)?.kind
   return kind === 'change' || kind === 'question'
 }
 
-// --- The checks of fields.
+// --- Field validation.
 
 type Check<T = unknown> = (value: unknown) => value is T
 type Checks = Readonly<Record<string, Check>>
 type Passed<C> = C extends Check<infer T> ? T : never
-/** The fields that pass these checks; those that may be undefined may be left out. */
+/** The object type that passes these checks. Fields that may be undefined are optional. */
 type Checked<F> = { readonly [K in keyof F as undefined extends Passed<F[K]> ? never : K]: Passed<F[K]> } & {
   readonly [K in keyof F as undefined extends Passed<F[K]> ? K : never]?: Passed<F[K]>
 }
@@ -573,7 +600,7 @@ function check<T>(is: (value: unknown) => boolean): Check<T> {
 
 const REQUEST_ID: Record<keyof ChangeRequest, Check> = { caller: isCaller, n: isCount, madeAt: isNumber }
 
-/** A request that came over a channel, with checked types of its fields. Throws CorruptBytes. */
+/** Validates the field types of a received request. Throws CorruptBytes. */
 export function checkedRequest(value: unknown): CallRequest {
   if (!isObject<Record<string, unknown>>(value)) throw new CorruptBytes('a call that is no object')
   const request = decodeCall(value)
@@ -585,14 +612,14 @@ export function checkedRequest(value: unknown): CallRequest {
   return request as CallRequest
 }
 
-/** Ranges in a JSON text: a bit for each, in base64. */
+/** Encodes a set of ranges as a base64 bitmap. */
 export function rangesText(ranges: Iterable<number>): string {
   const bits: number[] = []
   for (const range of ranges) bits[range >> 3] = (bits[range >> 3] ?? 0) | (1 << (range & 7))
   return Buffer.from(Array.from(bits, bit => bit ?? 0)).toString('base64')
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a base64 bitmap of ranges. Throws CorruptBytes. */
 export function rangesFrom(text: unknown): Set<number> {
   if (!isRanges(text)) throw new CorruptBytes('ranges that can not be read')
   const ranges = new Set<number>()
@@ -601,7 +628,7 @@ export function rangesFrom(text: unknown): Set<number> {
   return ranges
 }
 
-// --- The calls for operators of a mesh.
+// --- Mesh administration calls.
 
 export type MeshRequest = CallRequest<
   'forget-stores' | 'drain' | 'recover' | 'ring' | 'ready' | 'attempt' | 'outbox'
@@ -612,61 +639,67 @@ export interface ForgottenStore {
   readonly node: string
 }
 
-/** The part of a task that one node has, for the owner. */
+/** What one node knows about a task, as reported to the owner. */
 export interface KnownTask {
   readonly task: TaskView | null
-  /** Newest first. */
+  /** The task's runs, newest first. */
   readonly runs: readonly RunView[]
 }
 
-/** The parts that the other nodes have. */
+/** What the other nodes know about a task. */
 export interface KnownElsewhere {
   readonly answers: readonly KnownTask[]
-  /** All nodes that may have something of it have answered. */
+  /** True if every node that may know the task has responded. */
   readonly isWhole: boolean
 }
 
-/** The notes of a run that the other nodes have. */
+/** The other nodes' attempt notes for a run. */
 export interface NotedElsewhere {
   readonly answers: readonly NotedRun[]
-  /** All nodes that may have notes of it have answered. */
+  /** True if every node that may have notes has responded. */
   readonly isWhole: boolean
 }
 
-/** The stores that decide about strict tasks, as of an entry of their log. */
+/** The Raft voters as of one log entry. */
 export interface KnownVoters {
-  /** A greater one takes the place of all before (protocols/consensus/group-disk.ts). */
+  /** A higher generation supersedes all earlier Raft groups (protocols/consensus/group-disk.ts). */
   readonly generation: number
   readonly index: number
   readonly voters: readonly string[]
-  /** Of that entry; missing from earlier versions. */
+  /** The term of the entry at `index`. Older versions omit it. */
   readonly term?: number | undefined
-  /** A later change that is not known to be committed. Whoever has it elects by it: so most of these have to be there, too. */
+  /**
+   * A later configuration that may be uncommitted. Nodes that have it use it for elections, so it needs a live majority
+   * too.
+   */
   readonly proposed?:
     | { readonly index: number; readonly term: number; readonly voters: readonly string[] }
     | undefined
 }
 
-/** The freeze at one node, and what goes on there. */
+/** One node's freeze state and remaining activity. */
 interface NodeFreeze {
   readonly state?: FreezeState | undefined
-  /** That is on its disk. */
+  /** True if the state is synced to the node's disk. */
   readonly isKept: boolean
-  /** By its own clock. */
+  /** True if the freeze is active by the node's own clock. */
   readonly isFrozen: boolean
-  /** Those of its roster. */
+  /** The nodes in this node's roster. */
   readonly nodes: readonly string[]
-  /** Attempts that its workers have, and attempts of its tasks at any worker, with the ids of some of these runs. */
+  /**
+   * The number of attempts at this node's workers. `handedOut` counts its tasks' attempts at any worker, and `runs`
+   * samples their IDs.
+   */
   readonly atWorkers: number
   readonly handedOut: number
   readonly runs: readonly string[]
 }
 
-/** Answers the calls about a freeze (engine/requests/freeze.ts). */
+/** Handles the freeze calls (engine/requests/freeze.ts). */
 export interface FreezeCalls {
   readonly view: FreezeView | undefined
   readonly latest: FreezeView | undefined
-  /** This node starts nothing, as for some time now no member has told it whether the mesh is frozen. */
+  /** True if this node has been unable to start runs for a while, because no member has sent it the freeze state. */
   readonly waitsForWord: boolean
   readonly word: Pick<CallAnswers['clock'], 'freeze'>
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
@@ -675,21 +708,21 @@ export interface FreezeCalls {
   exchange(theirs: FreezeState | undefined): Promise<NodeFreeze>
 }
 
-/** What the other nodes say of the freeze. */
+/** The freeze states that the other nodes reported. */
 export interface FreezesElsewhere {
   readonly self: string
   readonly answers: ReadonlyMap<string, NodeFreeze>
 }
 
-/** Answers these calls. */
+/** Handles the calls that need a mesh. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
   readonly capabilities: { lacks(node: string, capability: Capability): boolean }
-  /** As far as this node knows; undefined: it belongs to no mesh yet. */
+  /** The Raft voters known to this node, or undefined if it has not joined a mesh. */
   readonly voters: KnownVoters | undefined
-  /** What people call this node. */
+  /** This node's display name. */
   readonly name: string | undefined
-  /** Of all stores of the roster, live or not; none while this one belongs to no mesh. */
+  /** All nodes in the roster, live or not. The list is empty until this node joins a mesh. */
   readonly nodes: readonly string[]
   answer(request: MeshRequest): Promise<CallAnswers[MeshRequest['method']]>
   /** Delivers only the outbox entries with these ids until the returned function is called. */
@@ -699,15 +732,15 @@ export interface MeshCalls {
     /** The live nodes other than this one. */
     readonly live: readonly string[]
     ask(node: string, request: CallRequest, withinMs: number): Promise<unknown>
-    /** Asks the nodes that keep or kept the task. */
+    /** Queries the task's current and former replicas. */
     known(id: string): Promise<KnownElsewhere>
-    /** Asks the same nodes for their notes of the run of an instant. */
+    /** Queries the task's current and former replicas for their notes on one occurrence. */
     noted(id: string, at: number): Promise<NotedElsewhere>
-    /** The status of the other nodes, as far as they answer in time. */
+    /** Returns the status of the other nodes that respond in time. */
     statuses(): Promise<readonly StatusView[]>
-    /** Tells each node that is connected of the freeze. */
+    /** Exchanges the freeze state with every connected node. */
     freezes(state: FreezeState | undefined): Promise<FreezesElsewhere>
   }
-  /** Why settings of the whole mesh can't be changed here: most of its stores are elsewhere, or down. */
+  /** Returns an error if settings cannot be changed here because a majority of the members is unreachable. */
   inSmallerPart(): CarillonError | undefined
 }

@@ -1,14 +1,15 @@
 /**
- * Events of the whole mesh, as `node.watch()`, the HTTP API and the command line tell of them, and the batches in which they travel.
+ * The mesh-wide events of `node.watch()`, the HTTP API and the CLI, and the batches that carry them.
  *
- * Each event goes to a topic, and a node makes events only for topics that somebody listens to:
- *   runs            of all runs, and of tasks that are scheduled
- *   runs/<name>     the same, of one handler
- *   events          what happens seldom: missed instants, handlers without a worker, a full disk
- *   members         who is there, as the asked node sees it; it does not travel
+ * A node creates events only for topics that have subscribers:
  *
- * The events of a node on one topic are numbered, also those that it drops when there are too many. So a reader sees each gap by the
- * numbers alone, wherever on the way the events were lost.
+ * - `runs`: all run events and scheduled tasks.
+ * - `runs/<name>`: the same for one handler.
+ * - `events`: rare events, such as missed occurrences, handlers without a worker or a full disk.
+ * - `members`: membership changes as the watched node sees them. These are not sent to other nodes.
+ *
+ * Each node numbers its events per topic, including the events that it drops. A reader can therefore detect every gap,
+ * wherever the events were lost.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -260,7 +261,7 @@ export const RUNS = 'runs'
 export const OTHERS = 'events'
 export const MEMBERS = 'members'
 
-/** The topics that one client may ask for at once. */
+/** The maximum number of topics in one `watch` request. */
 export const WATCHED_TOPICS_MAX = 100
 
 export function runsOf(name: string): string {
@@ -271,7 +272,7 @@ export function isOfRuns(topic: string): boolean {
   return topic.startsWith(RUNS)
 }
 
-/** The topics that have all that fits. */
+/** Returns the topics that carry all events that match the filter. */
 export function topicsOf({ types = EVENT_TYPES, name, tag }: EventFilter): string[] {
   const topics: string[] = []
   if (types.some(type => RUN_TYPES.has(type))) topics.push(name === undefined ? RUNS : runsOf(name))
@@ -290,17 +291,17 @@ export function matchesEvent(event: MeshEvent, { types, name, tag }: EventFilter
 /** Events of one node on one topic. */
 export interface EventBatch {
   readonly node: string
-  /** This start of the node: its numbers begin with 0. */
+  /** Identifies the node's process. Each process numbers its events from 0. */
   readonly start: string
   readonly topic: string
   /** When it was sent, epoch ms. */
   readonly at: number
-  /** The number of the first event; those between it and the batch before are missing. */
+  /** The sequence number of the first event. A jump from the previous batch means that events were lost. */
   readonly first: number
   readonly events: readonly MeshEvent[]
 }
 
-/** The text of a batch, from the texts of its events, which are without their node. */
+/** Builds a batch's JSON from serialized events, which omit their `node` field. */
 export function batchText(
   { node, start, topic, at, first }: Omit<EventBatch, 'events'>,
   events: readonly string[],
@@ -332,7 +333,7 @@ export function readBatch(text: string): EventBatch {
       at: at as number,
       first: first as number,
     },
-    // A later version may have further types.
+    // Event types are not validated, because newer versions may add types.
     events: events.map(({ at, ...event }) => ({ ...event, at, node }) as MeshEvent),
   }
 }

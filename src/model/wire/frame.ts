@@ -18,9 +18,9 @@ export const MESSAGE = {
   call: 2,
   /** utf8 JSON of a Hello. */
   hello: 3,
-  /** varuint attempt handle, f64 instant: the handler was entered (only sent if the run wants it). */
+  /** Reports that the handler was called, if the run requested it: varuint attempt handle, f64 timestamp. */
   started: 4,
-  /** varuint count, count times an outcome (wire/work). */
+  /** varuint count, followed by that many outcomes (worker-protocol.ts). */
   outcomes: 5,
   /** varuint attempt handle, utf8 JSON: the handler's latest progress. */
   progress: 6,
@@ -30,48 +30,57 @@ export const MESSAGE = {
   round: 8,
   /** varuint attempt handle, lenBytes: steps of the run (wire/steps). */
   steps: 9,
-  /** varuint attempt handle, utf8 name: the worker of this engine that carries it out (only sent if the run wants it). */
+  /** Names the worker of a forwarded attempt, if the run requested it: varuint attempt handle, utf8 name. */
   carrier: 10,
-  /** The fields of `rollCall`, utf8 JSON of the attempts that the client has (wire/roll-call). */
+  /** The response to `rollCall`: the query's fields, then utf8 JSON of the client's attempts (roll-call.ts). */
   kept: 11,
   // engine -> client
   /**
-   * varuint call, varuint count, varuint copies (the least of its items), u8 0: all created; or u8 1, count times: u8 status
-   * [utf8 JSON error].
+   * The response to `schedule`: varuint call, varuint count, varuint lowest replica count. Then u8 0 if all tasks were
+   * created, or u8 1 and, for each task, u8 status [utf8 JSON error].
    */
   scheduled: 32,
-  /** varuint call, u8 ok, utf8 JSON: the answer, or an error. */
+  /** The response to `call`: varuint call, u8 ok, utf8 JSON of the result or the error. */
   answer: 33,
-  /** varuint count, count times a run (wire/work). */
+  /** varuint count, followed by that many runs (worker-protocol.ts). */
   runs: 34,
   /** varuint attempt handle, u8 AbortReason. */
   abort: 35,
   /** utf8 JSON of an engine event. */
   event: 36,
-  /** varuint number of all ranges, varuint count, count varuints: ranges that the engine owns. */
+  /** The ranges that the engine owns: varuint total number of ranges, varuint count, and one varuint per range. */
   near: 37,
-  /** varuint attempt handle, lenBytes: answers about its steps, and news for it (wire/steps). */
+  /** Step acknowledgements and incoming entries for a workflow (steps.ts): varuint attempt handle, lenBytes. */
   news: 38,
-  /** varuint attempt handle, ascii traceparent: of a run in the next `runs`; only to workers whose hello wants it. */
+  /**
+   * The trace context of a run in the next `runs` message, if the hello requested it: varuint attempt handle, ascii
+   * traceparent.
+   */
   trace: 39,
-  /** varuint attempt handle, utf8 tenant: of a run in the next `runs`; only to workers whose hello wants it. */
+  /** The tenant of a run in the next `runs` message, if the hello requested it: varuint attempt handle, utf8 tenant. */
   tenant: 40,
-  /** utf8 asker, utf8 worker, varuint number: which attempts has that client? This and the next two only where a hello has seats. */
+  /**
+   * Asks a client for its attempts: utf8 asker, utf8 worker, varuint number. This message, `resume` and `left` require
+   * `seats` in the hello.
+   */
   rollCall: 41,
-  /** varuint attempt handle, the fields of a Resume: of a run in the next `runs`, whose attempt a client has already. */
+  /**
+   * Reattaches a run in the next `runs` message to a client's existing attempt: varuint attempt handle, the fields of a
+   * Resume.
+   */
   resume: 42,
-  /** varuint attempt handle: the gateway has lost the attempt's owner, and the client keeps it. */
+  /** The gateway lost the attempt's owner, and the client should keep running it: varuint attempt handle. */
   left: 43,
 } as const
 
-/** Longest JSON text in a call, an answer or an event, bytes. */
+/** The maximum size of the JSON in a request, a response or an event. */
 export const JSON_BYTES_MAX = 64 * 1024 * 1024
-/** Most items in one schedule, runs or outcomes message. */
+/** The maximum number of items in one schedule, runs or outcomes message. */
 export const ITEMS_MAX = 100_000
 
 export const SCHEDULE_STATUS = ['created', 'replaced', 'exists', 'error'] as const
 export type ScheduleStatus = (typeof SCHEDULE_STATUS)[number]
-/** Instead of a status: the same error as the previous refused item. A whole batch is often refused for one reason. */
+/** A status code that repeats the previous item's error. A whole batch is often rejected for one reason. */
 export const SAME_ERROR = SCHEDULE_STATUS.length
 
 /** An error serialized as a plain object. */
@@ -96,7 +105,7 @@ export interface WireError {
   readonly stderr?: string | undefined
 }
 
-/** The parts of an error that the other side needs to show it, or to branch on. */
+/** Serializes the fields that the receiver needs to display or handle an error. */
 export function wireError(error: unknown): WireError {
   if (error instanceof CarillonError) {
     return {
@@ -112,7 +121,7 @@ export function wireError(error: unknown): WireError {
   return { name: 'Error', message: String(error) }
 }
 
-/** An engine's own error, with its code and message. */
+/** Rebuilds a CarillonError from its serialized form. */
 export function rebuiltError(error: WireError): CarillonError {
   return new CarillonError((error.code ?? 'ENGINE_STOPPED') as ErrorCode, error.message, {
     field: error.field,
@@ -120,7 +129,7 @@ export function rebuiltError(error: WireError): CarillonError {
   })
 }
 
-/** The error of a refusal that came over a channel. Throws CorruptBytes. */
+/** Parses and validates a received error. Throws CorruptBytes. */
 export function readError(text: string): CarillonError {
   const error = parseJson(text) as Partial<Record<keyof WireError, unknown>> | null
   if (typeof error?.message !== 'string') throw new CorruptBytes('a refusal without its reason')
@@ -130,7 +139,7 @@ export function readError(text: string): CarillonError {
   return rebuiltError(error as WireError)
 }
 
-/** The results of a `scheduled` message, from their count on. `undefined` for all: each was created. */
+/** Reads a `scheduled` message, starting at its count. `results` is undefined if all tasks were created. */
 export function readScheduled(reader: ByteReader): ScheduledAnswer {
   const count = reader.varuint()
   const copies = reader.varuint()
@@ -157,9 +166,9 @@ interface ScheduledAnswer {
   readonly results: ReadonlyArray<Exclude<ScheduleStatus, 'error'> | CarillonError> | undefined
 }
 
-/** Ranges that an engine owns: tasks that are due at once run there soonest. */
+/** The ranges that an engine owns. An immediately due task starts soonest if it is in one of them. */
 export interface OwnedRanges {
-  /** The number of all ranges. */
+  /** The total number of ranges. */
   readonly of: number
   readonly ranges: readonly number[]
 }
@@ -174,7 +183,7 @@ export function writeOwnedRanges(out: ByteWriter, { of, ranges }: OwnedRanges): 
   for (const range of ranges) out.varuint(range)
 }
 
-/** The content behind the type. Throws CorruptBytes. */
+/** Reads the message body after the type byte. Throws CorruptBytes. */
 export function readOwnedRanges(reader: ByteReader): OwnedRanges {
   const of = reader.varuint()
   const count = reader.varuint()
@@ -183,7 +192,7 @@ export function readOwnedRanges(reader: ByteReader): OwnedRanges {
   return { of, ranges: Array.from({ length: count }, () => reader.varuint()) }
 }
 
-/** JSON that came over a channel. Throws CorruptBytes. */
+/** Parses received JSON. Throws CorruptBytes. */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)

@@ -1,31 +1,31 @@
-/** The parts of calls about past runs: the filter of lists, and what nodes give each other of them. */
+/** Types for the run history calls: the query filter, and the data that nodes exchange. */
 
 import type { RunEnd } from '../task/states.ts'
 import type { AttemptView } from '../task/views.ts'
 
-/** All that is given has to fit. */
+/** A run must match every field that is set. */
 export interface RunFilter {
-  /** Ended at or after this, and before that, epoch ms. */
+  /** Matches runs with `since <= endedAt < until`, in epoch ms. */
   readonly since?: number | undefined
   readonly until?: number | undefined
   readonly state?: RunEnd | undefined
-  /** The handler. */
+  /** The handler name. */
   readonly name?: string | undefined
   readonly tag?: string | undefined
-  /** A part of the task's id, in any case. Nodes of earlier versions pass over it. */
+  /** A case-insensitive substring of the task ID. Older nodes ignore this filter. */
   readonly task?: string | undefined
   /** The task's idempotency key. */
   readonly key?: string | undefined
-  /** The node that ran it: its name, the end of that, or the beginning of its store's. */
+  /** The node that executed the run: its name, a suffix of its name, or a prefix of its store ID. */
   readonly node?: string | undefined
-  /** Whether it was retried by hand since. Nodes of earlier versions pass over it. */
+  /** Whether the run was later retried manually. Older nodes ignore this filter. */
   readonly retried?: boolean | undefined
 }
 
-/** What one node knows of a run besides its record. */
+/** What one node knows about a run in addition to the task record. */
 export interface NotedRun {
   readonly attempts: readonly AttemptView[]
-  /** The node that owned the task at the run's instant; null: this one has not seen that. */
+  /** The node that owned the task at the run's scheduled time, or null if that is unknown. */
   readonly ownerThen: string | null
 }
 
@@ -35,17 +35,20 @@ export interface NotesText {
   readonly value: string
 }
 
-/** Past runs as they are stored, in base64. */
+/** A page of run history in its storage format, encoded as base64. */
 export interface CopiedRuns {
-  /** `notes`: '' if there are none. */
+  /** `notes` is an empty string for a run without notes. */
   readonly runs: ReadonlyArray<readonly [kind: number, place: string, value: string, notes: string]>
-  /** The nodes of the starts that the runs name, by the beginning of a start id in hex. */
+  /** Maps the runs' start ID prefixes (hex) to node names. */
   readonly starts: Readonly<Record<string, string>>
-  /** With the first page: counts by hour, range and handler. */
+  /** The counts by hour, range and handler. Only the first page has them. */
   readonly counts: ReadonlyArray<
     readonly [hour: number, range: number, counts: Readonly<Record<string, readonly number[]>>]
   >
-  /** With the first page: when recurring tasks succeeded last (engine/store/history/last-successes.ts). Missing from nodes of earlier versions. */
+  /**
+   * The last successes of recurring tasks (engine/store/history/last-successes.ts). Only the first page has them, and
+   * older nodes omit them.
+   */
   readonly successes?: readonly unknown[]
   readonly after: string | null
 }

@@ -1,58 +1,64 @@
 /**
- * What nodes say to each other about the limits of handlers (limits/): a node asks the keeper of a limit for permits to start runs, and the
- * keeper grants them. Both tell how things are, not what has changed, so a message that is lost does no harm. Those
- * of one node to another come in their order.
+ * The messages for mesh-wide limits (engine/limits). A node requests permits from a limit's coordinator, and the
+ * coordinator grants them. Messages describe the current state, so a lost message does no harm. Messages between two
+ * nodes arrive in order.
  */
 
 import { type Bound, isBound } from '../task/limits.ts'
 
-/** Names a limit: of a handler, or of one tenant of it; '' are the runs without a tenant. */
+/** Identifies the limit of a handler or of one of its tenants. The tenant '' stands for runs without a tenant. */
 export interface LimitKey {
   readonly handler: string
   readonly tenant?: string | undefined
 }
 
 export interface PermitAsk extends LimitKey {
-  /** The limit as the asking node knows it. */
+  /** The limit as the sender knows it. */
   readonly bound: Bound
-  /** Permits for runs at a time that it holds, used or not. */
+  /** The number of concurrency permits that the sender holds, used or not. */
   readonly held: number
-  /** Runs that wait for one more each. */
+  /** The number of additional concurrency permits requested. */
   readonly wants: number
-  /** Runs that wait to be counted in the rate. */
+  /** The number of rate-limited starts requested. */
   readonly starts: number
-  /** Granted starts that it has not used, for keepers that count a start when it is granted. */
+  /** The number of unused starts returned. Only coordinators that count a start when they grant it use this. */
   readonly back: number
-  /** Granted starts whose handlers have not begun: free ones, and those of runs on their way. Absent: its version does not tell. */
+  /**
+   * The number of granted starts whose handlers have not been called, including dispatched runs. Older versions omit
+   * it.
+   */
   readonly pending?: number | undefined
-  /** Names its process among all that the node has had. */
+  /** The sender's incarnation, which distinguishes its process from earlier ones. */
   readonly life?: number | undefined
-  /** Handlers that have begun since it last spoke, as pairs of age in ms and count. */
+  /** The handler starts since the previous request, as [age in ms, count] pairs. */
   readonly begun?: ReadonlyArray<readonly [number, number]> | undefined
-  /** The number of the latest grant that it has seen; 0: none of this keeper. */
+  /** The number of the latest grant received from this coordinator, or 0 if there was none. */
   readonly seen: number
-  /** When it was said, by the monotonic clock of the asking node. */
+  /** When the request was sent, by the sender's monotonic clock. */
   readonly at: number
-  /** To a new keeper: all starts within the latest period, in the same way. */
+  /** All starts within the last period, as [age in ms, count] pairs. They are sent only to a new coordinator. */
   readonly recent?: ReadonlyArray<readonly [number, number]> | undefined
 }
 
 export interface PermitGrant extends LimitKey {
-  /** Counts the grants of this keeper to this node. */
+  /** The grant's sequence number at this coordinator. */
   readonly n: number
-  /** Most runs that may go on there at a time. */
+  /** The maximum number of concurrent runs on the receiving node. */
   readonly quota: number
-  /** So many more runs may begin now. */
+  /** The number of additional runs that the rate limit allows to start now. */
   readonly starts: number
-  /** `at` of the latest ask that the keeper has seen: the lease counts from then on. */
+  /** The `at` of the latest request that the coordinator received. The lease starts at that time. */
   readonly at: number
-  /** Permits that all nodes hold. */
+  /** The number of permits held by all nodes. */
   readonly taken: number
-  /** Why nothing is granted now, for people. */
+  /** A human-readable reason why nothing is being granted. */
   readonly why?: string | undefined
 }
 
-/** Starts of a limit within its latest period, by process, as pairs of age in ms and count. Whoever counts next can't ask those that have died. */
+/**
+ * A limit's starts within the last period, as [age in ms, count] pairs by process. They are shared because a new
+ * coordinator cannot query dead processes.
+ */
 export interface StartsCopy extends LimitKey {
   readonly periodMs: number
   readonly starts: ReadonlyArray<readonly [process: string, ages: ReadonlyArray<readonly [number, number]>]>
@@ -66,7 +72,7 @@ export interface PermitsRequest {
   /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly StartsCopy[] | undefined
-  /** Names the process: one that is new is told of the copies that others have. */
+  /** The sender's incarnation. When it changes, the receiver sends its copies of the recent starts. */
   readonly life?: number | undefined
 }
 

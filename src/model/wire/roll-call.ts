@@ -1,53 +1,61 @@
 /**
- * The roll call: how an attempt that a client carries out gets to another engine, or over another gateway (docs/internals/failover.md,
- * rules C1 to C9). None of it is sent to a worker whose hello has no seat, so earlier versions never see it.
+ * The messages for attempt reconciliation, which reattaches a client's running attempts to another engine or gateway
+ * (docs/internals/failover.md, rules C1 to C9). They are sent only to workers whose hello has `seats`, so older
+ * versions never receive them.
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
 import { JSON_BYTES_MAX, MESSAGE, parseJson } from './frame.ts'
 
-/** A client that keeps its attempts when it loses their engine. It names itself in its hello, and its gateway names it to the other engines. */
+/**
+ * Registers a client whose attempts keep running if their engine is lost. The client sends this in its hello, and its
+ * gateway node forwards it to the other engines.
+ */
 export interface Seat {
   readonly worker: string
-  /** How many sessions it has begun: of two gateways that name it, the one with the greater number has it. */
+  /** The client's session counter. If two gateways register the client, the higher number is current. */
   readonly session: number
-  /** As runs name them. */
+  /** The client's handler names, in the order by which run messages refer to them. */
   readonly handlers: readonly string[]
-  /** Handlers of which attempts run there that no engine has. */
+  /** The handlers with running attempts that no engine is tracking. */
   readonly left?: readonly string[] | undefined
-  /** Its gateway closes. */
+  /** Set if the client's gateway is shutting down. */
   readonly isLeaving?: true | undefined
 }
 
 /**
- * held: it runs, and the client's gateway has it. left: it runs, and no engine has it. ended: it has an outcome, which may not have arrived.
- * returned: the same with `unstarted` or `waiting`, after which a later attempt has the same name.
+ * The states of an attempt at a client.
+ *
+ * - `held`: running, and tracked by the client's gateway.
+ * - `left`: running, but not tracked by any engine.
+ * - `ended`: finished, although the outcome may not have been delivered.
+ * - `returned`: finished as `unstarted` or `waiting`, so a later attempt has the same name.
  */
 export const KEPT_STATES = ['held', 'left', 'ended', 'returned'] as const
 export type KeptState = (typeof KEPT_STATES)[number]
 
-/** An attempt by its name (attemptName), and the client's number of it. */
+/** An attempt as a client reports it, with its `attemptName` and the client's own number for it. */
 export type KeptAttempt = readonly [name: string, number: number, state: KeptState]
 
 export interface Question {
-  /** The node that asks; '': the gateway itself. */
+  /** The node that sent the query, or '' for the gateway itself. */
   readonly asker: string
   readonly worker: string
   readonly number: number
 }
 
-/** The attempts that go with a run message which begins nothing. */
+/** Marks a run message as reattaching to an existing attempt instead of starting a new one. */
 export interface Resume {
   readonly worker: string
-  /** The client's number of the attempt. */
+  /** The client's own number for the attempt. */
   readonly number: number
-  /** How many of its lines this engine has heard. */
+  /** The number of the attempt's log lines that this engine has received. */
   readonly lines: number
 }
 
 const NAME_BYTES_MAX = 1024
 
-/** `attempts`: JSON of the KeptAttempts, for the answer. */
+/** Writes a query, or a response if `attempts` (a JSON array of ReportedAttempt) is given. */
 export function writeRollCall(out: ByteWriter, { asker, worker, number }: Question, attempts?: string): void {
   out.u8(attempts === undefined ? MESSAGE.rollCall : MESSAGE.kept)
   out.utf8(asker)
@@ -60,7 +68,7 @@ export function readQuestion(reader: ByteReader): Question {
   return { asker: reader.utf8(NAME_BYTES_MAX), worker: reader.utf8(NAME_BYTES_MAX), number: reader.varuint() }
 }
 
-/** A gateway passes the attempts on unread. */
+/** Reads a response. The attempts stay as JSON, because a gateway forwards them without parsing. */
 export function readKept(reader: ByteReader): [Question, attempts: string] {
   return [readQuestion(reader), reader.utf8(JSON_BYTES_MAX)]
 }

@@ -1,22 +1,18 @@
 /**
- * Shared settings: what the whole mesh has in common besides its tasks, as access keys and alerts. A setting is a set of entries, each a
- * JSON value under a name of its own. It is kept as the payload of a hidden task, so it is replicated, taken over and kept on disk like
- * any other; its id begins with a letter that users' ids can't have, and it is paused for ever. Lists, counts and events don't show it.
+ * Shared settings hold mesh-wide data such as access keys and alerts. A setting is a map of named JSON entries. It is
+ * stored as the payload of a hidden, permanently paused task, so it reuses task storage, replication and failover. The
+ * task's ID starts with a reserved character, and lists, counts and events exclude it.
  *
- * How to use it:
- * - A new setting gets its name in SETTING_NAMES.
- * - In the user's thread: `client.settings` (api/settings.ts): read, change, update, watch.
- * - In the engine: `engine.requests.settings` (engine/requests/settings.ts): watch.
+ * To add a setting, put its name in SETTING_NAMES. The application thread uses `client.settings` (api/settings.ts), and
+ * the engine uses `engine.requests.settings` (engine/requests/settings.ts).
  *
- * Each entry is changed by compare-and-set with the version that was read. In a cut both sides may go on, each with its own changes. So
- * settings are joined, entry by entry: nothing of either side is lost but where both changed the same entry. Of such two the later
- * life wins, as an entry that was removed comes back only by being made again; then the one that was changed more often. Every node that
- * knows an entry which the owner lacks brings it back (engine/requests/settings.ts).
+ * An entry is changed by compare-and-set. Both sides of a partition may make changes, so settings are merged entry by
+ * entry. If both sides changed an entry, the higher generation wins, and then the higher change count. A node that has
+ * an entry that the owner lacks sends it to the owner.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
 
-/** All settings. */
 export const SETTING_NAMES = [
   'access-keys',
   'alerts',
@@ -27,21 +23,21 @@ export const SETTING_NAMES = [
 ] as const
 export type SettingName = (typeof SETTING_NAMES)[number]
 
-/** As users of a setting see an entry. `version`: to be given back with a change. */
+/** An entry as callers see it. Pass `version` back to change the entry. */
 export interface SettingEntry {
   readonly value: unknown
   readonly version: string
 }
 
-/** An entry as it is kept; without `value` it was removed, which is remembered for a while. */
+/** A stored entry. A removed entry stays as a tombstone without `value`. */
 interface StoredEntry {
-  /** Odd while the entry is there, even once it was removed. */
+  /** The entry's generation. It is odd while the entry exists, and even after its removal. */
   readonly life: number
-  /** Changes in this life. */
+  /** The number of changes in this generation. */
   readonly count: number
   /** The requestId of the latest change. */
   readonly version: string
-  /** When that was, epoch ms. */
+  /** The time of the latest change, in epoch ms. */
   readonly at: number
   readonly value?: unknown
 }
@@ -50,20 +46,23 @@ export type Setting = ReadonlyMap<string, StoredEntry>
 
 export const NO_SETTING: Setting = new Map()
 
-/** A change of one entry. `value` null removes it; `version` null: there must be none. */
+/**
+ * A compare-and-set of one entry. A null `value` removes the entry, and a null `version` requires that it does not
+ * exist.
+ */
 export interface EntryChange {
   readonly entry: string
   readonly value: unknown
   readonly version: string | null
 }
 
-/** An entry that was removed is remembered for so long, ms: a node that was cut off for longer may bring it back. */
+/** How long tombstones are retained. A node that is disconnected for longer can resurrect a removed entry. */
 const REMOVED_MS = 366 * 86_400_000
 const ENTRY_NAME_MAX = 200
 
 const ID_HEAD = '~/'
 
-/** The id of the task that keeps the setting. */
+/** Returns the ID of the hidden task that stores the setting. */
 export function settingId(name: SettingName): string {
   return ID_HEAD + name
 }
@@ -77,7 +76,7 @@ export function settingNameOf(id: string): SettingName | undefined {
   return SETTING_NAMES.find(name => settingId(name) === id)
 }
 
-/** The entries that are there. */
+/** Returns the entries without the tombstones. */
 export function entriesOf(setting: Setting): Map<string, SettingEntry> {
   const entries = new Map<string, SettingEntry>()
   for (const [name, { life, version, value }] of setting)
@@ -89,13 +88,13 @@ function isThere(life: number): boolean {
   return life % 2 === 1
 }
 
-/** The version that the change has to name, if it is to be carried out. */
+/** Returns the version that a change must present, or null if the entry does not exist. */
 export function versionOf(setting: Setting, entry: string): string | null {
   const known = setting.get(entry)
   return known !== undefined && isThere(known.life) ? known.version : null
 }
 
-/** The setting with the change; its version is `by`. */
+/** Returns a copy of the setting with the change applied. `by` becomes the entry's version. */
 export function changed(setting: Setting, { entry, value }: EntryChange, by: string, at: number): Setting {
   const { life = 0, count = 0 } = setting.get(entry) ?? {}
   const next = new Map(setting)
@@ -107,7 +106,7 @@ export function changed(setting: Setting, { entry, value }: EntryChange, by: str
   return next
 }
 
-/** All that either has. The same in any order, and as often as one likes. */
+/** Merges two copies of a setting. The merge is commutative and idempotent. */
 export function joined(a: Setting, b: Setting): Setting {
   const both = new Map(a)
   for (const [name, entry] of b) {
@@ -124,7 +123,7 @@ function isLater(a: StoredEntry, b: StoredEntry): boolean {
 
 type Written = [name: string, life: number, count: number, version: string, at: number, value?: unknown]
 
-/** Equal settings have equal texts. */
+/** Serializes a setting canonically, so equal settings produce equal strings. */
 export function settingText(setting: Setting): string {
   const names = [...setting.keys()].sort()
   const written = names.map((name): Written => {

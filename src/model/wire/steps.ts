@@ -1,12 +1,15 @@
 /**
- * Steps on their way between a handler and the engine that owns its task. Both messages go through other nodes and clients unread.
+ * The workflow step messages between a handler and the engine that owns its task. Other nodes and clients forward them
+ * without decoding.
  *
- * Up: f64 the sender's clock, varuint number (above 0: to be answered once committed), varuint generation, entries (task/steps), varuint
- * count, definitions of child tasks, entries that are told of and not kept, [entries whose pieces are wanted]. Down: varuint number up to which
- * all is committed, entries that have come since, [the wanted entries, with their bodies]. With the run itself come all steps, behind the owner's
- * clock.
+ * Handler to engine: f64 sender's clock, varuint message number (above 0 to request an acknowledgement after the
+ * commit), varuint generation, entries (task/steps), varuint count, child task definitions, entries of failed tries,
+ * [entries whose chunks are requested].
  *
- * Instants count by the owner's clock, which wakes the run: another one may be minutes off.
+ * Engine to handler: varuint highest committed message number, new incoming entries, [the requested entries with their
+ * bodies]. The run message itself carries the owner's clock, followed by all steps.
+ *
+ * Stored timestamps use the owner's clock, because the owner wakes the run and other clocks may be minutes off.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
@@ -17,7 +20,7 @@ import { isCleanUp, NOTE, noted } from '../task/steps/notes.ts'
 import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 
-/** Longest message, bytes. */
+/** The maximum size of a message, in bytes. */
 export const STEPS_MESSAGE_MAX = STEPS_RECORD_BYTES_MAX
 
 export interface StepsMessage {
@@ -27,21 +30,21 @@ export interface StepsMessage {
   readonly generation: number
   readonly entries: readonly StepEntry[]
   readonly children: readonly Uint8Array[]
-  /** Steps that were tried in vain. They are begun again, so nothing of this is kept: it is for those who look on. */
+  /** Steps that failed and will be retried. They are reported as events, and are not stored. */
   readonly tried: readonly StepEntry[]
-  /** Their bodies lie in pieces, and the handler needs them. */
+  /** Entries whose bodies are stored in chunks that the handler needs. */
   readonly wanted?: readonly StepEntry[]
 }
 
 interface NewsMessage {
-  /** What was said up to this number is committed. */
+  /** All of the handler's messages up to this number are committed. */
   readonly committed: number
   readonly entries: readonly StepEntry[]
-  /** The answer to `wanted`; one whose pieces are missing is as it was. */
+  /** The response to `wanted`. An entry whose chunks are missing is returned unchanged. */
   readonly fetched?: readonly StepEntry[]
 }
 
-/** What has grown beyond this for one large run is not kept for the next, bytes. */
+/** The scratch buffer is released after it has grown beyond this size. */
 const SCRATCH_BYTES_MAX = 1024 * 1024
 let scratch = new ByteWriter(1024)
 
@@ -81,7 +84,7 @@ export function decodeSteps(bytes: Uint8Array): StepsMessage {
   return reader.remaining === 0 ? message : { ...message, wanted: readEntries(reader) }
 }
 
-/** What a handler has said, to be sent so much later: its clock has gone on meanwhile. */
+/** Returns a copy of a steps message with the sender's clock advanced by `ms`, for sending it later. */
 export function saidLater(bytes: Uint8Array, ms: number): Uint8Array {
   const later = new Uint8Array(bytes)
   const view = new DataView(later.buffer)
@@ -89,14 +92,14 @@ export function saidLater(bytes: Uint8Array, ms: number): Uint8Array {
   return later
 }
 
-/** The number by which a message of a handler is answered; 0: it is not. */
+/** Returns a steps message's number, or 0 if it needs no acknowledgement. */
 export function numberOf(bytes: Uint8Array): number {
   const reader = new ByteReader(bytes)
   reader.f64()
   return reader.varuint()
 }
 
-/** The message of a handler is answered with `fetched`. */
+/** Whether a steps message requests result chunks. */
 export function asksForPieces(bytes: Uint8Array): boolean {
   return numberOf(bytes) === 0 && decodeSteps(bytes).wanted !== undefined
 }
@@ -120,7 +123,9 @@ export function decodeNews(bytes: Uint8Array): NewsMessage {
   return reader.remaining === 0 ? news : { ...news, fetched: readEntries(reader) }
 }
 
-/** The news that are among all steps of a run; undefined: there are none. */
+/**
+ * Extracts the incoming entries from a run's encoded steps as an update message. Returns undefined if there are none.
+ */
 export function newsIn(known: Uint8Array): Uint8Array | undefined {
   const reader = new ByteReader(known)
   reader.f64()
@@ -128,14 +133,14 @@ export function newsIn(known: Uint8Array): Uint8Array | undefined {
   return entries.length === 0 ? undefined : encodeNews({ committed: 0, entries })
 }
 
-/** All steps of a run say that it is a clean-up. */
+/** Whether the encoded steps belong to the clean-up of a cancelled run. */
 export function isCleanUpIn(known: Uint8Array): boolean {
   const reader = new ByteReader(known)
   reader.f64()
   return isCleanUp(readSteps(reader))
 }
 
-/** The steps of a run, for its handler: a message that was received is in its wait. */
+/** Encodes a run's steps for its handler. A consumed message is included in the wait that received it. */
 export function encodeKnown(steps: Steps, now: number): Uint8Array {
   scratch.reset()
   scratch.f64(now)
@@ -147,7 +152,7 @@ export function encodeKnown(steps: Steps, now: number): Uint8Array {
   return taken()
 }
 
-/** `now`: the clock of the handler. */
+/** Decodes a run's steps and converts their timestamps to the handler's clock, whose current time is `now`. */
 export function decodeKnown(bytes: Uint8Array, now: number): Steps {
   const reader = new ByteReader(bytes)
   const sentAt = reader.f64()
@@ -159,7 +164,7 @@ export function decodeKnown(bytes: Uint8Array, now: number): Steps {
   return shifted
 }
 
-/** The entry with its instants by another clock: `from` and `to` are the same moment. */
+/** Converts an entry's timestamp to another clock. `from` and `to` are the two clocks' readings of the same moment. */
 export function byClock(entry: StepEntry, from: number, to: number): StepEntry {
   const isSame = Math.abs(to - from) < CLOCKS_APART_MS || !Number.isFinite(entry.at) || entry.at === 0
   return isSame ? entry : { ...entry, at: entry.at + to - from }

@@ -1,10 +1,10 @@
 /**
- * The worker protocol between an engine and any process that runs handlers, over a MessagePort or a mesh stream: hello with
- * handler names and credits, batches of runs, batches of outcomes, abort.
+ * The protocol between an engine and a process that runs handlers, over a MessagePort or a mesh stream. The worker
+ * sends a hello and batches of outcomes. The engine sends batches of runs and aborts.
  *
- * Credit: a worker takes at most `window` unanswered attempts, and of each handler at most that handler's `window` (its
- * concurrency and some prefetch, so that its queue never runs dry). An outcome returns the credit. An attempt is named by
- * its handle, a number that an engine uses once per boot.
+ * Flow control uses credits. A worker accepts at most `window` outstanding attempts. Each handler also has a window,
+ * which is its concurrency plus some prefetch. An outcome returns the credit. An attempt is identified by a handle,
+ * which is unique within one boot of the engine.
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
@@ -17,42 +17,49 @@ import { MESSAGE, type WireError } from './frame.ts'
 import type { Seat } from './roll-call.ts'
 
 export interface Hello {
-  /** Names this worker; new at each start of it. */
+  /** The worker's ID, which changes at every restart. */
   readonly worker: string
   readonly window: number
   /** A run names its handler by its index in this list. A later hello only appends handlers, or changes the fields of one. */
   readonly handlers: readonly HelloHandler[]
   /** Attempts of an earlier connection that this worker still runs. */
   readonly running: readonly number[]
-  /** Attempts (attemptName) that this worker has of an engine which was at the other end before, or is about to end. Earlier versions pass it over. */
+  /**
+   * The attempts (by `attemptName`) that the worker still runs for a previous or departing engine. Older versions
+   * ignore this.
+   */
   readonly left?: readonly string[] | undefined
-  /** Of a client with handlers itself; of an engine those whose gateway it is. Earlier versions pass it over. */
+  /** A client sends its own registration, and a gateway sends those of its clients. Older versions ignore this. */
   readonly seats?: readonly Seat[] | undefined
   /** The worker wants `run` and `retry` events. */
   readonly events: boolean
-  /** The worker makes spans, or hands runs on to others that may: it wants trace contexts. */
+  /** Requests trace contexts, because the worker creates spans or forwards runs to workers that may. */
   readonly traces?: true | undefined
-  /** The worker wants to know whom runs are for. */
+  /** Requests the tenant of each run. */
   readonly tenants?: true | undefined
-  /** The worker wants an abort of the handle LEAVES when its node closes. It then hands runs over between their steps. */
+  /** Requests an abort of SHUTDOWN_HANDLE when the node closes. The worker then hands runs over between their steps. */
   readonly handsOver?: true | undefined
-  /**
-   * The worker says `started` of each run before it enters the handler. So if it dies, what it has not said that of was never begun.
-   */
+  /** The worker sends `started` before every handler call. If it dies, attempts without that message never started. */
   readonly tellsStarts?: true | undefined
-  /** How long a run may go on after its abort, ms; then the connection is closed, and the worker ended. Undefined: for ever. */
+  /**
+   * How long an aborted attempt may keep running before the connection is closed and the worker is terminated.
+   * Undefined means no limit.
+   */
   readonly graceMs?: number | undefined
 }
 
 export interface HelloHandler {
   readonly name: string
-  /** 0: it is busy, and will have room again. */
+  /** The maximum number of outstanding attempts. 0 means that the handler is temporarily busy. */
   readonly window: number
   /** The worker no longer runs this handler: waiting runs need another worker. It may come back. */
   readonly gone?: boolean | undefined
-  /** Holds for its runs in the whole mesh, as long as the worker lives. Earlier versions pass it over. */
+  /** The mesh-wide limit that applies while this worker is connected. Older versions ignore this. */
   readonly limit?: HandlerLimit | undefined
-  /** Its `version`, and how many of its name the worker has had; left out: 1. Earlier versions pass them over. */
+  /**
+   * The handler's `version`. `number` counts the worker's registrations of this name, and defaults to 1. Older versions
+   * ignore both.
+   */
   readonly version?: number | undefined
   readonly number?: number | undefined
 }
@@ -65,7 +72,7 @@ const STEPS = 16
 const LAST = 32
 const WANTS_CARRIER = 64
 const ONCE = 128
-/** The lowest priority is the byte 0. */
+/** The offset that encodes a signed priority as an unsigned byte. */
 const PRIORITY_ZERO = 128
 
 /** One attempt, as the worker gets it. */
@@ -77,23 +84,29 @@ export interface RunMessage {
   readonly firstLife: boolean
   readonly scheduledAt: number
   readonly attempt: number
-  /** The worker has to send `started` when it enters the handler: there is a timeout to measure. */
+  /** If true, the worker must send `started` when it calls the handler, so that the engine can measure the timeout. */
   readonly wantsStarted: boolean
-  /** Strict tasks only. */
+  /** The fencing token. Only at-most-once and exactly-once tasks have one. */
   readonly fence: string | undefined
-  /** For a node that has others run it: the place among the runs that wait there. */
+  /** The run's priority, which a forwarding node uses to order its own queue. */
   readonly priority: number
-  /** What its handler has done before (task/steps); undefined: nothing. */
+  /** The workflow's recorded steps (task/steps), if it has any. */
   readonly steps?: Uint8Array | undefined
-  /** If this attempt fails, there is no other. */
+  /** True if a failure of this attempt will not be retried. */
   readonly isLast?: boolean
-  /** For another engine: it has to send `carrier`, if its worker has another name than its latest hello. Earlier versions pass it over. */
+  /**
+   * Asks a forwarding engine to send `carrier` if the actual worker differs from the one in its latest hello. Older
+   * versions ignore this.
+   */
   readonly wantsCarrier?: boolean
-  /** Its task is at-most-once: nothing of it is done a second time. Earlier versions pass it over. */
+  /** True for an at-most-once task, of which no part may be repeated. Older versions ignore this. */
   readonly isOnce?: boolean
-  /** It comes in a message of its own, before this one. */
+  /** The tenant, which arrives in a separate message before the run. */
   readonly tenant?: string | undefined
-  /** JSON as UTF-8: bytes [payloadStart, payloadEnd) of the frame; undefined if there is none. */
+  /**
+   * The frame that holds the JSON payload in bytes [payloadStart, payloadEnd). The span is empty if there is no
+   * payload.
+   */
   readonly source: Uint8Array
   readonly payloadStart: number
   readonly payloadEnd: number
@@ -101,7 +114,10 @@ export interface RunMessage {
 
 export type AttemptFields = Pick<RunMessage, 'taskId' | 'life' | 'scheduledAt' | 'attempt' | 'fence'>
 
-/** Names an attempt whichever engine has handed it out. A clean-up has the fields of the run that was cancelled. */
+/**
+ * Returns an attempt ID that is the same on every engine. A clean-up shares the cancelled attempt's fields, so its
+ * number is negated.
+ */
 export function attemptName(fields: AttemptFields, isCleanUp = false): string {
   const { taskId, life, scheduledAt, attempt, fence = '' } = fields
   return `${isCleanUp ? -attempt : attempt} ${fence} ${life} ${scheduledAt} ${taskId}`
@@ -177,7 +193,7 @@ export function readRun(reader: ByteReader): RunMessage {
   }
 }
 
-/** The message that the handler of an attempt was entered. */
+/** Writes the message that reports a handler's start. */
 export function writeStarted(out: ByteWriter, handle: number, at: number): void {
   out.u8(MESSAGE.started)
   out.varuint(handle)
@@ -194,13 +210,19 @@ export function writeCarrier(out: ByteWriter, handle: number, worker: string): v
 export const RESULT_BYTES_MAX = 256 * 1024
 export const ERROR_BYTES_MAX = 32 * 1024
 export const FOLLOW_UPS_MAX = 1000
-/** For all follow-ups of a run: they go to other nodes in one message, with the end of the run. */
+/** The size limit for all follow-ups of a run, because they are replicated in one message with its outcome. */
 export const FOLLOW_UPS_BYTES_MAX = 2 * 1024 * 1024
 
 /**
- * completed: `body` is the result's JSON (empty: undefined). failed: `body` is JSON of a WireError. fatal: the same, not to
- * be retried. waiting: the handler was left while it waits; what for is among its steps. unstarted: the worker gives the attempt back without having entered the handler. lost: the worker had another
- * one run it, and that one went away; if it is known to have died, `body` says how.
+ * The outcomes of an attempt.
+ *
+ * - `completed`: `body` is the JSON result, or empty for undefined.
+ * - `failed`: `body` is the JSON of a WireError.
+ * - `fatal`: like `failed`, but the run must not be retried.
+ * - `unstarted`: the worker returns the attempt without having called the handler.
+ * - `lost`: the attempt was forwarded to a worker that disappeared. If that worker is known to have died, `body` has
+ *   the cause.
+ * - `waiting`: the workflow is suspended, and its steps record what it waits for.
  */
 export const OUTCOMES = ['completed', 'failed', 'fatal', 'unstarted', 'lost', 'waiting'] as const
 export type OutcomeKind = (typeof OUTCOMES)[number]
@@ -208,7 +230,7 @@ export type OutcomeKind = (typeof OUTCOMES)[number]
 export interface OutcomeMessage {
   readonly handle: number
   readonly kind: OutcomeKind
-  /** When the handler was entered and left, epoch ms at the worker; 0 for `unstarted` and `lost`. */
+  /** When the handler started and ended, in epoch ms by the worker's clock. Both are 0 for `unstarted` and `lost`. */
   readonly startedAt: number
   readonly endedAt: number
   readonly body: Uint8Array
@@ -251,24 +273,24 @@ export function copyOutcome(out: ByteWriter, handle: number, outcome: OutcomeMes
 
 const NO_BYTES: Uint8Array = new Uint8Array(0)
 
-/** The outcome of an attempt without one from a handler: it never started, or its worker is gone. */
+/** Builds the outcome of an attempt that never started or whose worker disappeared. */
 export function bareOutcome(handle: number, kind: 'unstarted' | 'lost'): OutcomeMessage {
   return { handle, kind, startedAt: 0, endedAt: 0, body: NO_BYTES, followUps: NO_FOLLOW_UPS }
 }
 
-/** The worker that had the attempt has died, and how: so the attempt may have been what killed it. */
+/** Builds a `lost` outcome with the cause of the worker's death. The attempt may have caused the crash. */
 export function deathOutcome(handle: number, death: string): OutcomeMessage {
   return { ...bareOutcome(handle, 'lost'), body: Buffer.from(death.slice(0, DEATH_LENGTH_MAX)) }
 }
 
-/** How the worker of a lost attempt died; undefined: it may live. */
+/** Returns how the worker of a lost attempt died, or undefined if it may still be alive. */
 export function deathIn({ body }: OutcomeMessage): string | undefined {
   return body.length === 0 ? undefined : Buffer.from(body).toString()
 }
 
 const DEATH_LENGTH_MAX = 500
 
-/** Making a view costs more than reading all the rest, and most outcomes have no body. */
+/** Avoids creating a view for an empty body. Most bodies are empty, and a view costs more than decoding the rest. */
 function readBody(reader: ByteReader): Uint8Array {
   const length = reader.varuint()
   if (length > RESULT_BYTES_MAX)
@@ -292,15 +314,15 @@ export function readOutcome(reader: ByteReader): OutcomeMessage {
 }
 
 /**
- * No attempt has this handle. To abort it says that the engine is about to end, and another one to take its place: the worker says in a hello which
- * attempts it keeps for that one. A client goes to another gateway. Earlier versions pass it over.
+ * A handle that no attempt has. Aborting it announces that the engine is about to be replaced. A worker responds with a
+ * hello that lists the attempts it keeps, and a client switches to another gateway. Older versions ignore it.
  */
 export const LEAVES = 0
 
 export const ABORT_REASONS = ['cancelled', 'timeout', 'replaced', 'overlap', 'closing', 'elsewhere'] as const
 export type AbortReason = (typeof ABORT_REASONS)[number]
 
-/** What the handler is told. */
+/** The abort messages that handlers receive. */
 export const ABORT_TEXT: Readonly<Record<AbortReason, string>> = {
   cancelled: 'the run was cancelled',
   timeout: 'the handler did not end within its timeout',
@@ -310,12 +332,12 @@ export const ABORT_TEXT: Readonly<Record<AbortReason, string>> = {
   elsewhere: 'the run has finished on another node',
 }
 
-/** Those that end the run, and not only its attempt: it is cleaned up. */
+/** Whether the reason cancels the whole run, which triggers its clean-up, instead of only the attempt. */
 export function isCancelReason(reason: AbortReason): boolean {
   return reason === 'cancelled' || reason === 'replaced' || reason === 'overlap'
 }
 
-/** An error in its stored form and size. */
+/** Serializes an error for storage, truncating it if necessary. */
 export function errorText(error: WireError): string {
   const text = JSON.stringify(error)
   if (text.length <= ERROR_BYTES_MAX / 4) return text
@@ -327,7 +349,7 @@ export function errorText(error: WireError): string {
     stack: error.stack?.slice(0, 4000),
   }
   if (stdout === '' && stderr === '') return JSON.stringify(cut)
-  // Each stream gets half of the room, and what the other leaves.
+  // Each stream gets half of the remaining space, plus whatever the other stream does not use.
   const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ ...cut, stdout: '', stderr: '' }))
   const keptStderr = bothEnds(stderr, Math.max(room / 2, room - jsonBytes(stdout)))
   const keptStdout = bothEnds(stdout, room - jsonBytes(keptStderr))

@@ -1,7 +1,7 @@
 /**
- * Notes of a run: what only the node that owned it knows of its attempts. Where each was carried out, when it began and how it ended,
- * and the lines that its handler wrote. Changes do not have them, so they are written behind, by the second, and sent to the other
- * stores of the range: a node that is killed takes those of its last second along.
+ * Attempt notes hold the details that only a run's owner knows: where and when each attempt ran, how it ended, and its
+ * log lines. Notes are not part of any change. They are written and sent to the other replicas once per second, so a
+ * crash loses the last second of notes.
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
@@ -10,14 +10,14 @@ import type { RunLine } from '../../../model/task/views.ts'
 
 export interface AttemptNote {
   readonly attempt: number
-  /** The node that carried it out, and its process; of an attempt that was lost with its owner, the owner. */
+  /** The node that executed the attempt. If the attempt was lost together with its owner, this is the owner. */
   readonly node: string
   readonly worker: string
-  /** Epoch ms; 0: its handler was not entered, or nobody knows when. */
+  /** Epoch ms, or 0 if the handler was never called or the time is unknown. */
   readonly startedAt: number
-  /** Epoch ms; 0: it has not ended. */
+  /** Epoch ms, or 0 if the attempt has not ended. */
   readonly endedAt: number
-  /** `failed` also if the run was tried again. */
+  /** The outcome of this attempt. It is `failed` even if the run was then retried. */
   readonly end: 'completed' | 'failed' | 'timeout' | 'lost' | 'returned' | 'open'
   readonly error?: string | undefined
 }
@@ -25,11 +25,11 @@ export interface AttemptNote {
 export interface RunNotes {
   readonly attempts: readonly AttemptNote[]
   readonly lines: readonly RunLine[]
-  /** Lines that were too many. */
+  /** The number of log lines dropped because of the size limit. */
   readonly cut?: number | undefined
 }
 
-/** The notes of a run that is not over, in memory. */
+/** The in-memory notes of an unfinished run. */
 export interface OpenNotes {
   readonly attempts: AttemptNote[]
   readonly lines: RunLine[]
@@ -37,9 +37,9 @@ export interface OpenNotes {
   cut: number
 }
 
-/** Attempts of a run that are noted: the newest. */
+/** Only this many of a run's newest attempts are recorded. */
 export const ATTEMPTS_MAX = 50
-/** Of the lines of a run the newest are kept, up to this size, characters. */
+/** A run's newest log lines are retained, up to this many characters. */
 export const LINES_CHARS_MAX = 64 * 1024
 const NOTES_BYTES_MAX = 1024 * 1024
 
@@ -73,7 +73,7 @@ function isLine(value: Partial<RunLine> | null): boolean {
   return typeof value?.at === 'number' && typeof value.line === 'string'
 }
 
-/** The notes of several owners of one run, as one. */
+/** Merges the notes that several owners wrote for one run. */
 export function joinedNotes(all: readonly RunNotes[]): RunNotes | undefined {
   const [first, ...rest] = all
   if (first === undefined || rest.length === 0) return first
@@ -84,7 +84,7 @@ export function joinedNotes(all: readonly RunNotes[]): RunNotes | undefined {
   }
 }
 
-/** An attempt that has outlived its engine has told its lines to the next one again. */
+/** Merges log lines without duplicates. An attempt that outlives its engine resends its lines to the next engine. */
 function joinedLines(all: ReadonlyArray<readonly RunLine[]>): RunLine[] {
   const joined = new Map<string, RunLine>()
   for (const lines of all) {
@@ -98,7 +98,7 @@ function joinedLines(all: ReadonlyArray<readonly RunLine[]>): RunLine[] {
   return [...joined.values()].sort((a, b) => a.at - b.at)
 }
 
-/** The attempts of one run, of which several nodes may have noted the same. */
+/** Merges a run's attempts. Several nodes may have recorded the same attempt. */
 export function joinedAttempts<
   A extends Pick<AttemptNote, 'attempt' | 'node' | 'worker'> & {
     readonly end: string
@@ -110,7 +110,7 @@ export function joinedAttempts<
     `${attempt} ${end} ${node} ${startedAt} ${endedAt}`
   const byName = new Map(all.map(each => [nameOf(each), each]))
   const isLost = ({ attempt, end }: A, { attempt: other }: A): boolean => end === 'lost' && attempt === other
-  // It has outlived its engine, and another one has noted how it went on.
+  // An open entry is obsolete if the attempt outlived its engine and another engine recorded it again.
   const wentOn = (each: A, at: number, noted: readonly A[]): boolean =>
     each.end === 'open' &&
     noted.some(
@@ -121,7 +121,7 @@ export function joinedAttempts<
         (end !== 'open' || other > at),
     )
   const attempts = [...byName.values()].filter((...each) => !wentOn(...each))
-  // Its owner has died: another node has noted that it is over, and only that one knew who had it.
+  // If the owner died, another node recorded the attempt as lost. Only the owner's open entry names the worker.
   const open = attempts.filter(each => each.end === 'open' && attempts.some(other => isLost(other, each)))
   return attempts
     .filter(each => !open.includes(each))

@@ -1,10 +1,10 @@
 /**
- * An ended run apart from its task, kept for a while under e/ or r/ in the index (ended-runs.ts). A task's last run comes with what
- * the task was, so that it can be shown after its record is gone.
+ * A finished run that is stored separately from its task, under e/ or r/ in the index (ended-runs.ts). A task's last
+ * run includes the task's details, so the task can be shown after its record is deleted.
  *
- * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run, [TASK:
- * varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The last part is
- * newer than the format: older versions read up to the run.
+ * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run,
+ * [TASK: varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The
+ * TASK part was added without a format change, because older versions stop reading after the run.
  */
 
 import { ByteReader, type ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -21,18 +21,18 @@ export interface EndedRun {
   readonly firstLife: boolean
   readonly recurring: boolean
   readonly run: Run
-  /** The task, if it has ended with this run. Undefined also for runs kept by earlier versions. */
+  /** Set if the task finished with this run, unless an older version stored the run. */
   readonly task?: EndedTask | undefined
 }
 
-/** An ended task. */
+/** The details that are retained about a finished task. */
 export interface EndedTask {
-  /** Without its payload if that is larger than PAYLOAD_BYTES_MAX. */
+  /** The payload is omitted if it is larger than PAYLOAD_BYTES_MAX. */
   readonly definition: Definition
   /** The number of scheduled occurrences. */
   readonly fired: number
   readonly lastAt: number
-  /** Instants of its earlier runs, which are kept under e/. */
+  /** The occurrence times of the task's earlier runs, which are stored under e/. */
   readonly earlier: readonly number[]
 }
 
@@ -41,10 +41,10 @@ const FIRST_LIFE = 1
 const RECURRING = 2
 const TASK = 4
 const EARLIER_MAX = 100_000
-/** Larger payloads are not kept, bytes. More: more disk, and memory until the next spill, for each ended task. */
+/** Larger payloads are not retained, to limit the disk space and memory of each finished task. */
 const PAYLOAD_BYTES_MAX = 4096
 
-/** A copy of the parts of a definition that are kept: its bytes may be a part of a much larger buffer. */
+/** Copies the retained part of a definition, because the original may be a view of a much larger buffer. */
 export function keptDefinition(definition: Definition): Definition {
   const bytes = new Uint8Array(keptBytes(definition))
   return new Definition(new ByteReader(bytes), bytes.length)
@@ -56,7 +56,7 @@ function keptBytes(definition: Definition): Uint8Array {
   return isWhole ? source.subarray(start, end) : withoutPayload(definition)
 }
 
-/** With the payload of the task, unless that is large. */
+/** Encodes a finished run, including the task's payload unless it is large. */
 export function encodeEnded(out: ByteWriter, ended: EndedRun): Uint8Array {
   writeEndedRun(out, ended, true)
   return out.take()

@@ -1,15 +1,16 @@
 /**
- * Ended runs are kept for a while, so that `result()`, `runs()` and lists of ended tasks can answer after a task is gone.
+ * Retains recent results, so that `result()`, `runs()` and lists of finished tasks work after a task's record is
+ * deleted.
  *
- * Ended tasks: the newest of each handler, limited by count and age, each with its last run. Dead tasks are counted apart from
- * others, since a busy handler's successes must not push its failures out. Earlier runs: the newest few of each task; the task's
- * record lists them, and after it is gone they stay as long as the last run. Recent runs are in memory, and in the journal; the
- * next spill moves them to the index, under r/ and e/, and only the key stays in memory.
+ * Each handler keeps its newest finished tasks with their last runs, limited by count and age. Dead tasks have a
+ * separate limit, so that successes cannot evict failures. Each task also keeps a few earlier runs. The task's record
+ * lists them, and after its deletion they last as long as the last run. The next flush moves runs from memory to the
+ * index, under r/ and e/, and only their keys stay in memory.
  *
- * A new task under a used id replaces everything that is kept of the previous one.
+ * Reusing a task ID discards everything that is retained about the previous task.
  *
- * Past runs (past-runs.ts) are offered all that comes here: they answer for days, and for all tasks at once. They can't take the place of
- * these, as they keep a sample, without payloads, and only as long as `keep` says.
+ * Every run is also offered to the run history (past-runs.ts). The history cannot replace this collection, because it
+ * is sampled, omits payloads and depends on `keep`.
  */
 
 import type { ByteWriter } from '../../../lib/bytes.ts'
@@ -23,17 +24,17 @@ import { type EndedRun, type EndedTask, encodeEnded, keptDefinition } from './en
 import type { PastRuns } from './past-runs.ts'
 
 export interface HistoryOptions {
-  /** Ended tasks kept for each handler. */
+  /** The number of finished tasks retained per handler. */
   readonly completedMax: number
   readonly completedMs: number
-  /** Dead tasks kept for each handler. A dead task's record is dropped with its entry. */
+  /** The number of dead tasks retained per handler. Evicting an entry also drops the task's record. */
   readonly deadMax: number
   readonly deadMs: number
-  /** Ended runs kept of each task, besides its last. */
+  /** The number of finished runs retained per task, in addition to its last run. */
   readonly perTaskMax: number
 }
 
-/** An ended task. Its run stays in memory only until the index has it. */
+/** A finished task. Its run stays in memory only until it is flushed to the index. */
 class EndedTaskEntry {
   readonly taskId: string
   readonly name: string
@@ -43,12 +44,12 @@ class EndedTaskEntry {
   readonly instant: number
   readonly endedAt: number
   readonly state: RunState
-  /** Undefined once the index has it, or if it is not known. Its earlier runs are those of `earlier`. */
+  /** Undefined after the flush, or if the details are unknown. Use this entry's `earlier` instead of `task.earlier`. */
   task: EndedTask | undefined
   earlier: number[]
-  /** Undefined once the index has it. */
+  /** Undefined once the run has been flushed to the index. */
   run: Run | undefined
-  /** The index has it, or a batch with it is being written. */
+  /** True if the entry is in the index or is being written to it. */
   isInIndex: boolean
   gone = false
 
@@ -81,7 +82,9 @@ function isDead(state: RunState): boolean {
   return state === 'failed' || state === 'unknown'
 }
 
-/** The commonest end: a task with a generated id has completed without earlier runs, and is gone. */
+/**
+ * Detects the most common case: a task with a generated ID completed without earlier runs, and its record was dropped.
+ */
 function isPlain({ gone, definition, kept }: TaskRecord, run: Run): boolean {
   return gone && kept.length === 0 && definition.isGenerated && run.state === 'completed'
 }
@@ -89,11 +92,11 @@ function isPlain({ gone, definition, kept }: TaskRecord, run: Run): boolean {
 interface HandlerHistory {
   readonly dead: boolean
   entries: Deque<EndedTaskEntry>
-  /** The number of entries that are gone, and do not count. */
+  /** The number of removed entries that are still in the queue. */
   gone: number
 }
 
-/** The ended runs of one task: those in memory, and keys of those in the index. */
+/** A task's finished runs that are in memory, plus the keys of its runs in the index. */
 interface KeptRuns {
   readonly runs: EndedRun[]
   readonly keys: Uint8Array[]
@@ -104,18 +107,18 @@ export class History {
   readonly #rings = new RecentMap<string, HandlerHistory>()
   readonly #deadRings = new Map<string, HandlerHistory>()
   readonly #entries = new ChurnMap<string, EndedTaskEntry>()
-  /** By handler: tasks that have completed after all that have an entry. */
+  /** For each handler, the newest completed tasks, whose entries have not been built yet. */
   readonly #putOffs = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
   #unstored: EndedTaskEntry[] = []
-  /** Earlier runs that the next spill writes, by task. */
+  /** Each task's earlier runs that the next flush writes. */
   #young = new Map<string, EndedRun[]>()
   #deletes: Uint8Array[] = []
   readonly #evictedDead: (taskId: string) => void
   readonly past: PastRuns | undefined
-  /** How many of the added runs were also stored as past runs. */
+  /** The number of added runs that the run history also stored. */
   pastCount = 0
 
-  /** `evictedDead`: a dead task is no longer kept, by count or age. */
+  /** `evictedDead` is called when a dead task exceeds the count or age limit. */
   constructor(options: HistoryOptions, evictedDead: (taskId: string) => void, past?: PastRuns) {
     this.#options = options
     this.#evictedDead = evictedDead
@@ -123,8 +126,8 @@ export class History {
   }
 
   /**
-   * Keeps an ended run of a record; `last` if its task has ended with it, `isCopy` if it came with a copy of the record. True if it is
-   * a past run, too, and not only counted.
+   * Adds a finished run. `last` means that the task finished with it, and `isCopy` that it arrived in a copied record.
+   * Returns true if the run history also stored the run.
    */
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
     const isPast = this.past?.add(record, run, isCopy) === true
@@ -135,7 +138,7 @@ export class History {
     return isPast
   }
 
-  /** Of a busy handler most are pushed out by later ones before anybody asks: so an entry is made only when somebody does. */
+  /** Defers building the entry. For a busy handler, most results are evicted before anyone reads them. */
   #putOff(record: TaskRecord, run: Run): void {
     const { name } = record.definition
     let ends = this.#putOffs.get(name)
@@ -150,7 +153,7 @@ export class History {
     ends.runs.shift()
   }
 
-  /** Of each handler up to the first that `waits`. */
+  /** Builds each handler's deferred entries, stopping at the first run for which `waits` returns true. */
   #takePutOffs(waits?: (run: Run) => boolean): void {
     if (this.#putOffs.size === 0) return
     for (const [name, { records, runs }] of this.#putOffs) {
@@ -160,13 +163,13 @@ export class History {
     }
   }
 
-  /** By task id. */
+  /** All entries by task ID. Reading this builds the deferred entries. */
   get #byTask(): ChurnMap<string, EndedTaskEntry> {
     this.#takePutOffs()
     return this.#entries
   }
 
-  /** Keeps an ended run of a task that goes on, maybe again. */
+  /** Adds a finished run of an active task. The run may have been added before. */
   addKept(record: TaskRecord, run: Run): void {
     this.past?.add(record, run)
     this.#addRecurring(record, endedRunOf(record, run))
@@ -179,7 +182,10 @@ export class History {
     return endedOf(entry) ?? { stored: keyOf(entry), life: entry.life }
   }
 
-  /** All ended runs of a task; `kept`: instants that its record lists, if it has one. */
+  /**
+   * Returns all retained runs of a task. `kept` holds the occurrence times that the task's record lists, if it has a
+   * record.
+   */
   keptOf(range: number, taskId: string, kept: readonly number[]): KeptRuns {
     const runs = [...this.youngOf(taskId)]
     const young = new Set(runs.map(({ run }) => run.instant))
@@ -199,19 +205,19 @@ export class History {
     return this.#young.get(taskId) ?? []
   }
 
-  /** The ended tasks in that state, as far as known here. */
+  /** Yields the retained tasks that finished in the given state. */
   *endedAs(state: TaskState): Generator<{ readonly range: number; readonly id: string }> {
     for (const { state: end, range, taskId } of this.#byTask.values())
       if (taskStateOf(end) === state) yield { range, id: taskId }
   }
 
-  /** Forgets an ended task: it is retried, no longer kept, or its id has a new life. */
+  /** Removes a finished task because it was retried, deleted or recreated. */
   remove(taskId: string): void {
     const entry = this.#byTask.get(taskId)
     if (entry !== undefined) this.#drop(entry)
   }
 
-  /** The record of an ended task is dropped: its earlier runs stay as long as its last one. */
+  /** Called when a finished task's record is dropped. Its earlier runs are then retained as long as its last run. */
   keepEarlierRuns(record: TaskRecord): void {
     if (record.kept.length === 0) return
     const entry = this.#byTask.get(record.id)
@@ -232,7 +238,10 @@ export class History {
     return count
   }
 
-  /** Drops old entries, and copies small definitions out of the large frames that they came in. To be called each second. */
+  /**
+   * Evicts expired entries, and copies definitions out of large frames so that the frames can be freed. Call this every
+   * second.
+   */
   sweep(now: number): void {
     const waitMs = Math.min(PUT_OFF_MS, this.#options.completedMs)
     this.#takePutOffs(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
@@ -253,7 +262,7 @@ export class History {
     }
   }
 
-  /** The operations for the next synced batch of a spill; `stored` is to be called after it. */
+  /** Returns the writes for the next synced batch of a flush. Call `stored` after the write. */
   takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
     this.#takePutOffs()
     const ops: StoreOp[] = this.#deletes.map(key => ({ type: 'del', key }))
@@ -284,7 +293,7 @@ export class History {
     return { ops, stored }
   }
 
-  /** Adds the entries that the index has, at the start. */
+  /** Adds the entries that were read from the index at startup. */
   adopt(runs: readonly EndedRun[]): void {
     this.#takePutOffs()
     const sorted = runs.toSorted((a, b) => a.run.endedAt - b.run.endedAt)
@@ -294,13 +303,13 @@ export class History {
     }
   }
 
-  /** Keeps the last run of a task that ended with it. */
+  /** Adds a task's last run to the recent results and the run history. */
   addFinished(ended: EndedRun): void {
     this.past?.addEnded(ended)
     this.addOneShot(ended)
   }
 
-  /** The same for a run that is a past one already. */
+  /** Adds a task's last run to the recent results only. */
   addOneShot(ended: EndedRun): void {
     this.#takePutOffs()
     this.#addEntry(ended)
@@ -309,7 +318,7 @@ export class History {
   #addEntry(ended: EndedRun): void {
     const entry = this.#push(ended, false)
     this.#unstored.push(entry)
-    // A busy handler replaces all its entries many times between two spills.
+    // A busy handler replaces all its entries many times between two flushes.
     if (this.#unstored.length > 4 * (this.#options.completedMax + 1000)) {
       this.#unstored = this.#unstored.filter(each => !each.gone)
     }
@@ -319,7 +328,7 @@ export class History {
     const entry = new EndedTaskEntry(ended, isInIndex)
     const before = this.#entries.get(ended.taskId)
     if (before !== undefined) {
-      // The same end comes again: its earlier runs stay.
+      // The same generation is being added again, so keep its earlier runs.
       if (before.life === entry.life && before.earlier.length > 0) {
         entry.earlier = [...new Set([...before.earlier, ...entry.earlier])].filter(at => at !== entry.instant)
         before.earlier = NO_INSTANTS
@@ -357,7 +366,7 @@ export class History {
     if (entry.dead) this.#evictedDead(entry.taskId)
   }
 
-  /** The entry keeps its place in the queue until it is the first. */
+  /** Removes an entry lazily. It stays in the queue until it reaches the front or the queue is compacted. */
   #drop(entry: EndedTaskEntry): void {
     entry.gone = true
     this.#forget(entry)
@@ -392,12 +401,12 @@ export class History {
       const instant = kept.shift() as number
       const at = young.findIndex(each => each.run.instant === instant)
       if (at >= 0) young.splice(at, 1)
-      // Young runs are deleted as well: a batch that writes them may be under way.
+      // Delete the key even for an unflushed run, because a batch that writes it may be in flight.
       this.#deletes.push(endedKey(true, record.range, record.id, instant))
     }
   }
 
-  /** Drops everything of a range; the caller deletes what the index has. */
+  /** Removes a range's entries from memory. The caller deletes them from the index. */
   removeRange(range: number): void {
     this.past?.successes.removeRange(range)
     for (const entry of [...this.#byTask.values()]) {
@@ -409,7 +418,7 @@ export class History {
     for (const [taskId, list] of this.#young) if (list[0]?.range === range) this.#young.delete(taskId)
   }
 
-  /** The task is gone, and its earlier runs go with it. */
+  /** Removes the earlier runs of a deleted task. */
   removeRecurring(record: TaskRecord): void {
     this.#removeKept(record.range, record.id, record.kept)
   }
@@ -422,9 +431,12 @@ export class History {
   }
 }
 
-/** An entry is put off for so long at most, ms. Shorter: a busy handler's thousand entries are made each second, while due runs wait. */
+/**
+ * How long building an entry can be deferred. With a shorter time, a busy handler's 1,000 entries would be rebuilt
+ * every second and delay due runs.
+ */
 const PUT_OFF_MS = 2000
-/** With fewer gone entries a queue is not rebuilt. */
+/** A queue is compacted only if it has more removed entries than this. */
 const GONE_MAX = 16
 
 function dropGone(ring: HandlerHistory): void {
@@ -434,7 +446,10 @@ function dropGone(ring: HandlerHistory): void {
   ring.gone = 0
 }
 
-/** The last run of a task. Its earlier ones go with it, unless the record exists, and lists them. */
+/**
+ * Builds the stored form of a task's last run. If the record was dropped, the result takes over its list of earlier
+ * runs.
+ */
 function lastOf(record: TaskRecord, run: Run): EndedRun {
   const { id, range, life, firstLife, definition, fired, lastAt, kept } = record
   const earlier = record.gone ? kept : NO_INSTANTS
@@ -467,7 +482,7 @@ function keyOf({ range, taskId, instant }: EndedTaskEntry): Uint8Array {
   return endedKey(false, range, taskId, instant)
 }
 
-/** The state of a task whose last run ended so. */
+/** Returns the state of a task whose last run has the given outcome. */
 export function taskStateOf(end: RunState): TaskState {
   if (end === 'completed' || end === 'cancelled') return end
   return isDead(end) ? 'dead' : 'missed'

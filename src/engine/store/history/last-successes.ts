@@ -1,11 +1,10 @@
 /**
- * When each recurring task succeeded last, and how long its latest successes took: known for as long as the task is there, however few of
- * its runs are kept. Each store of a range learns it from the changes that it applies, like the past runs (past-runs.ts), and writes it with
- * them:
+ * Stores when each recurring task last succeeded, and the durations of its recent successes. An entry lasts as long as
+ * its task, regardless of history retention. Each replica derives the entries from the changes that it applies, and
+ * flushes them with the run history (past-runs.ts).
  *
- *   h l <range> <id>   JSON: the life of the task, when its last success started and ended, and lengths
- *
- * Stores of earlier versions have none of these: they are made once of the past runs that are kept.
+ * The key is `h l <range> <id>`, and the value is a `Success` as JSON. For a store from an older version, the entries
+ * are built once from the run history.
  */
 
 import { CorruptBytes, readable, utf8Of } from '../../../lib/bytes.ts'
@@ -15,11 +14,11 @@ import type { StoreOp } from '../../../ports/store.ts'
 import type { RetryingStore } from '../retrying-store.ts'
 
 export interface Success {
-  /** Of the task: an id that is made again begins anew. */
+  /** The task's generation. A recreated ID does not inherit earlier successes. */
   readonly life: number
   readonly startedAt: number
   readonly endedAt: number
-  /** How long the latest successes took, the last one first, ms. */
+  /** The durations of recent successes in ms, newest first. */
   readonly took: readonly number[]
 }
 
@@ -28,26 +27,28 @@ interface SuccessPlace {
   readonly id: string
 }
 
-/** As stores give it each other. */
+/** A last success as sent between replicas. */
 export type CopiedSuccess = readonly [range: number, id: string, success: Success]
 
 interface Entry extends SuccessPlace {
-  /** Undefined: the task is gone. */
+  /** Undefined if the task was deleted. */
   readonly success: Success | undefined
-  /** It has what is written of the task. */
+  /** True once the entry has been merged with the stored value. */
   readonly isWhole: boolean
 }
 
 const H = 0x68
 const L = 0x6c
 const TOOK_MAX = 9
-/** Tasks that one store tells another of at once. Of more the others are known after their next success. */
+/**
+ * The maximum number of entries sent to another replica. It learns about the remaining tasks when they next succeed.
+ */
 const COPIED_MAX = 30_000
 const PAGE = 1000
 
 export class LastSuccesses {
   readonly #store: Pick<RetryingStore, 'getMany' | 'cursor'>
-  /** What the next spill writes. */
+  /** The entries that the next flush writes. */
   readonly #fresh = new Map<string, Entry>()
 
   constructor(store: Pick<RetryingStore, 'getMany' | 'cursor'>) {
@@ -66,7 +67,10 @@ export class LastSuccesses {
     this.#fresh.set(name, { ...place, success: joined(known, success), isWhole: false })
   }
 
-  /** Learns those of a backup. Returns what to write at once, as no journal has them. */
+  /**
+   * Merges entries from a backup. The caller must write the returned operations immediately, because they are not
+   * journaled.
+   */
   async restore(copies: readonly CopiedSuccess[]): Promise<StoreOp[]> {
     const written = await this.#written(copies.map(([range, id]) => ({ range, id })))
     return copies.map(([range, id, success], i) => {
@@ -75,17 +79,17 @@ export class LastSuccesses {
     })
   }
 
-  /** The task is gone. */
+  /** Deletes the entry of a removed task. */
   forget({ range, id }: SuccessPlace): void {
     this.#fresh.set(nameOf({ range, id }), { range, id, success: undefined, isWhole: true })
   }
 
-  /** The tasks of the range are no longer here. */
+  /** Discards the unflushed entries of a range that has left this store. */
   removeRange(range: number): void {
     for (const [name, entry] of this.#fresh) if (entry.range === range) this.#fresh.delete(name)
   }
 
-  /** Joins what is new with what is written: to be called before takeOps. */
+  /** Merges the unflushed entries with the stored values. Call this before `takeOps`. */
   async load(): Promise<void> {
     const entries = [...this.#fresh].filter(([, { isWhole }]) => !isWhole)
     for (let from = 0; from < entries.length; from += PAGE) {
@@ -99,7 +103,10 @@ export class LastSuccesses {
     }
   }
 
-  /** The operations for the next batch of a spill; `stored` is to be called after it. What came since load() is in the journal still. */
+  /**
+   * Returns the writes for the next flush batch. Call `stored` after the write. Entries added since `load` are skipped,
+   * and remain in the journal.
+   */
   takeOps(): { readonly ops: StoreOp[]; readonly stored: () => void } {
     const taken = [...this.#fresh].filter(([, { isWhole }]) => isWhole)
     const ops = taken.map(([, { success, ...place }]): StoreOp => {
@@ -112,7 +119,7 @@ export class LastSuccesses {
     return { ops, stored }
   }
 
-  /** Of each task; undefined: none is known. */
+  /** Returns each task's last success, or undefined if none is known. */
   async of(
     tasks: ReadonlyArray<SuccessPlace & { readonly life: number }>,
   ): Promise<Array<Success | undefined>> {
@@ -128,11 +135,11 @@ export class LastSuccesses {
 
   async #written(places: readonly SuccessPlace[]): Promise<Array<Success | undefined>> {
     const values = await this.#store.getMany(places.map(keyOf))
-    // One that can't be read is made anew by the next success.
+    // An unreadable entry is replaced by the task's next success.
     return values.map(value => value && readable(() => decoded(value)))
   }
 
-  /** Those of some ranges, for another store. */
+  /** Returns the entries of these ranges, for another replica. */
   async copies(ranges: ReadonlySet<number>): Promise<CopiedSuccess[]> {
     const found = new Map<string, CopiedSuccess>()
     const cursor = this.#store.cursor({ gte: Uint8Array.of(H, L), lt: Uint8Array.of(H, L + 1) })
@@ -159,7 +166,7 @@ export class LastSuccesses {
   }
 }
 
-/** The later one counts, with the lengths of both. The same in any order, and as often as one likes. */
+/** Keeps the later success, with the durations of both. The order of the arguments does not matter. */
 function joined(a: Success | undefined, b: Success): Success {
   if (a === undefined || a.life < b.life) return b
   if (a.life > b.life) return a
@@ -173,7 +180,7 @@ function decoded(value: Uint8Array): Success {
   return successFrom(JSON.parse(utf8Of(openBytes(value), 0)))
 }
 
-/** Throws CorruptBytes for anything else. */
+/** Validates a decoded value. Throws CorruptBytes if it is malformed. */
 export function successFrom(value: unknown): Success {
   const { life, startedAt, endedAt, took } = (value ?? {}) as { readonly [field in keyof Success]?: unknown }
   const areNumbers = [life, startedAt, endedAt].every(Number.isFinite)

@@ -1,14 +1,19 @@
-/** How long past runs are kept, and how many (past-runs.ts). The user's thread reads it too, so it stands by itself. */
+/**
+ * The retention limits of the run history (past-runs.ts). They have their own file because the application thread
+ * imports them too.
+ */
 
 export interface PastRunsOptions {
-  /** How long runs are kept, ms: failures, and all others. Counts stay as long as failures. */
+  /** How long failures and hourly counts are retained. `othersMs` applies to all other runs. */
   readonly failedMs: number
   readonly othersMs: number
-  /** Successes of one handler that are kept whole in an hour. More: more disk, and up to 5 us for each. */
+  /** The number of successes stored per handler and hour. Each costs disk space and up to 5 microseconds. */
   readonly hourMax: number
-  /** So many more in each minute, so that after a rush the newest are there. */
+  /**
+   * The number of successes stored per minute once `hourMax` is reached, so that recent runs are visible after a burst.
+   */
   readonly minuteMax: number
-  /** All together, bytes: beyond it the oldest go, failures last. */
+  /** The total size limit. Beyond it, the oldest runs are deleted, failures last. */
   readonly bytesMax: number
 }
 

@@ -1,8 +1,9 @@
 /**
- * Past runs of ranges that were copied here: the copy of a range has its tasks, and what ended before has to be fetched from a store that
- * has it. The ranges that lack it are noted on the disk, so a restart goes on with them.
+ * Transfers run history between replicas. A range copy contains only tasks, so the range's history is fetched
+ * separately. The list of ranges to fetch is persisted, so fetching resumes after a restart.
  *
- * Past runs of a range that has left this store stay until they are old: it may come back, and nobody asks for them here.
+ * When a range leaves this store, its history stays until it expires. The range may return, and queries do not read it
+ * here meanwhile.
  */
 
 import { CorruptBytes, fromBase64, hexOf, readable, toBase64 } from '../../../lib/bytes.ts'
@@ -33,24 +34,24 @@ import type { PastRuns } from './past-runs.ts'
 import { countsFrom } from './run-counts.ts'
 
 const PAGE = 500
-/** What was written so long before this store went away may have missed it, ms. */
+/** A safety margin: runs that ended this long before the store went offline may be missing too. */
 const OVERLAP_MS = 600_000
 
 export class PastCopies {
   readonly #past: PastRuns
   readonly #reader: PastReader
   readonly #store: RetryingStore
-  /** Ranges whose past runs since an instant have yet to come. */
+  /** For each range with missing history, the time from which it must be fetched. */
   readonly lacking = new Map<number, number>()
-  /** Ranges that this store has had without a break since it was opened. */
+  /** The ranges that this store has held continuously since it was opened. */
   readonly #kept = new Set<number>()
-  /** Ranges whose past runs another store has fetched to the end. */
+  /** The ranges whose history another replica has fetched completely. */
   readonly given = new Set<number>()
-  /** Pages that others have fetched. */
+  /** The number of pages that other replicas have fetched. */
   pagesGiven = 0
-  /** Until then its past runs are whole. */
+  /** The local history is complete up to this time. */
   #wholeUntil = 0
-  /** The range lacks its past runs. */
+  /** Called when a range's history needs to be fetched. */
   changed: (range: number) => void = () => undefined
 
   constructor(past: PastRuns, reader: PastReader, store: RetryingStore) {
@@ -64,7 +65,7 @@ export class PastCopies {
     }
   }
 
-  /** `kept`: ranges that this store keeps. */
+  /** Loads the list of ranges to fetch. `heldRanges` are the ranges that this store replicates. */
   async open(kept: Iterable<number>): Promise<void> {
     for (const range of kept) this.#kept.add(range)
     const [value] = await this.#store.getMany([LACKING_KEY])
@@ -79,10 +80,10 @@ export class PastCopies {
           placeFrom(newest[0], PAST_KEY_HEAD).endedAt - OVERLAP_MS,
         )
     }
-    // This store was away. It makes the runs that ended meanwhile from the changes that come, but only others have their notes.
+    // The store was offline. It can rebuild the missed runs from changes, but only other replicas have their notes.
     for (const range of this.#kept)
       this.lacking.set(range, Math.min(this.#wholeUntil, this.lacking.get(range) ?? this.#wholeUntil))
-    // Runs of this start may be on the disk before these have come.
+    // Save the list now, because newer runs may reach the disk first and hide the gap.
     if (this.#kept.size > 0) this.#save()
   }
 
@@ -96,7 +97,7 @@ export class PastCopies {
     this.changed(range)
   }
 
-  /** Marks these ranges as lacking their runs since the given times, unless they have left this store. */
+  /** Marks the history of these ranges as missing from the given times, unless they have left this store. */
   fetchAgain(ranges: ReadonlyMap<number, number>): void {
     for (const [range, since] of ranges) {
       if (!this.#kept.has(range)) continue
@@ -106,7 +107,7 @@ export class PastCopies {
     this.#save()
   }
 
-  /** They have come. */
+  /** Marks the history of these ranges as complete. */
   fetched(ranges: Iterable<number>): void {
     for (const range of ranges) this.lacking.delete(range)
     this.#save()
@@ -115,11 +116,11 @@ export class PastCopies {
   #save(): void {
     const value = sealJson(Object.fromEntries(this.lacking))
     const ops: StoreOp[] = [{ type: 'put', key: LACKING_KEY, value }]
-    // A store that fails ends the engine.
+    // The error can be ignored here, because a store failure stops the engine.
     this.#store.write(ops, false).catch(() => undefined)
   }
 
-  /** A page for another store. */
+  /** Returns a page of history for another replica, and records the transfer's progress. */
   async give(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
     const page = await this.page(ranges, since, after)
     this.pagesGiven++
@@ -127,7 +128,7 @@ export class PastCopies {
     return page
   }
 
-  /** The same for a backup, which a store that leaves does not wait for. */
+  /** Returns a page without recording progress. Backups use this, because a departing member does not wait for them. */
   async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
     const { startNodes, counts } = this.#past
     const page = await this.#reader.page({
@@ -158,7 +159,7 @@ export class PastCopies {
     return { runs, starts: named, counts: hours, successes, after: page.after }
   }
 
-  /** Takes a page of another store in. Throws CorruptBytes, and has done nothing then. */
+  /** Stores a page from another replica, and returns the next cursor. Throws CorruptBytes without changing anything. */
   async adopt(answer: unknown): Promise<string | null> {
     const { runs, notes, starts, counts, successes, after } = copiedFrom(answer)
     for (const [range, id, success] of successes) this.#past.successes.learn({ range, id }, success)
@@ -169,7 +170,10 @@ export class PastCopies {
     return after
   }
 
-  /** The same of a backup (engine/requests/history-backup.ts): no other store gives it again, so all is synced. */
+  /**
+   * Stores a page from a backup (engine/requests/history-backup.ts). The write is synced, because no replica could
+   * resend it.
+   */
   async restore({ runs, notes, starts, counts, successes }: Copied): Promise<void> {
     const past = this.#past
     for (const [start, node] of starts) past.startNodes.learn(Buffer.from(start, 'hex'), node)
@@ -192,9 +196,9 @@ export interface Copied {
   readonly after: string | null
 }
 
-/** What another node gives may be of any shape. Throws CorruptBytes. */
+/** Validates and decodes a page received from another node. Throws CorruptBytes. */
 export function copiedFrom(answer: unknown): Copied {
-  // Nodes of earlier versions give no successes.
+  // Older versions do not send last successes.
   const { runs, starts, counts, successes = [], after } = (answer ?? {}) as Partial<CopiedRuns>
   const isPlain =
     [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null
@@ -213,7 +217,7 @@ export function copiedFrom(answer: unknown): Copied {
     const known = placeFrom(run.place)
     const past = decodePast(run.value, known.range)
     const { state } = past.ended.run
-    // A class that does not go with its run would never be deleted with it.
+    // A run in the wrong retention class would not expire correctly.
     if (run.kind !== classOf(keepMsOf(run.kind), isFailure(state)))
       throw new CorruptBytes(`a ${state} run of class ${run.kind}`)
     if (Buffer.compare(placeKey(placeOfPast(past.ended)), run.place) !== 0)

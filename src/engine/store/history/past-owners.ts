@@ -1,12 +1,12 @@
 /**
- * Past owners: which node owned each range, and from when on, as this node saw it. Every change of the view may give ranges to other nodes;
- * what follows from it is kept for all of them at once, under
+ * Records which node owned each range over time, as seen by this node. A view change that moves ranges adds a snapshot
+ * of all owners.
  *
- *   h v <at>   the owners from then on, newest first
- *   h s        until when this store has seen such changes
+ * - `h v <at>`: the owners from that time on, newest first.
+ * - `h s`: the last time at which this store was observing changes.
  *
- * It costs no write of its own: what is new goes with the next one of the past runs. A node that was down, or cut off, has not seen what
- * others did meanwhile, and says so.
+ * Entries are added to the run history's next write, so they cost no extra write. For a period that this node did not
+ * observe, the owner is reported as unknown.
  */
 
 import { hexOf, putF64 } from '../../../lib/bytes.ts'
@@ -20,12 +20,12 @@ import { ALL_STARTS, startKey } from './past-run.ts'
 const H = 0x68
 const V = 0x76
 export const SEEN_KEY = Uint8Array.of(H, 0x73)
-/** Changes that are kept of one day. Of a mesh whose nodes come and go all the time the rest is not known. */
+/** The maximum number of snapshots per day. After that, the owners are recorded as unknown. */
 const CHANGES_A_DAY = 200
 const DAY_MS = 86_400_000
-/** How exactly it is known until when this store was there, ms. */
+/** The minimum interval between updates of SEEN_KEY while the owners do not change. */
 const SEEN_MS = 60_000
-/** In memory, as they may not be written yet. */
+/** The number of recent snapshots kept in memory, because they may not have been written yet. */
 const RECENT_MAX = 50
 const PAGE = 100
 const NODES_MAX = 255
@@ -33,16 +33,16 @@ const NODES_MAX = 255
 interface OwnersThen {
   readonly at: number
   readonly nodes: readonly string[]
-  /** By range: the place of its owner among the nodes, from 1; 0: it had none. Base64. */
+  /** Base64 with one byte per range: the owner's 1-based index in `nodes`, or 0 if the range had no owner. */
   readonly owners: string
-  /** What happened between that instant and `at` was not seen here. */
+  /** This node did not observe the ownership between this time and `at`. */
   readonly unseenFrom?: number | undefined
 }
 
 export class PastOwners {
   readonly #store: Pick<RetryingStore, 'cursor' | 'clear'>
   readonly #now: () => number
-  /** Oldest first. */
+  /** The most recent snapshots, oldest first. */
   #recent: OwnersThen[] = []
   #unwritten: StoreOp[] = []
   #seenAt = Number.NEGATIVE_INFINITY
@@ -58,13 +58,13 @@ export class PastOwners {
     this.#renewedAt = now()
   }
 
-  /** `seen`: the value of SEEN_KEY, of the start before. */
+  /** `seen` is the value that the previous boot left under SEEN_KEY. */
   open(seen: Uint8Array | undefined): void {
     if (seen !== undefined)
       this.#unseenFrom = openJson(seen, 'the timestamp of the ownership history', Number)
   }
 
-  /** The view has changed: `ownerOf` tells the node that owns a range by it. */
+  /** Records the owners after a view change, unless they are the same as before. */
   note(ranges: number, ownerOf: (range: number) => string | undefined): void {
     const nodes: string[] = []
     const owners = new Uint8Array(ranges)
@@ -94,7 +94,7 @@ export class PastOwners {
     this.#unwritten.push({ type: 'put', key: keyOf(then.at), value: sealJson(entry) })
   }
 
-  /** For a batch that is written anyway. */
+  /** Returns the pending writes, for the caller to add to its own batch. */
   takeOps(): readonly StoreOp[] {
     const now = this.#now()
     const ops = this.#unwritten
@@ -104,7 +104,7 @@ export class PastOwners {
     return [...ops, { type: 'put', key: SEEN_KEY, value: sealJson(now) }]
   }
 
-  /** The node that owned the range at an instant that is past; undefined: nobody here knows. */
+  /** Returns the node that owned the range at a past time, or undefined if that is unknown. */
   async ownerAt(range: number, at: number): Promise<string | undefined> {
     let after: OwnersThen | undefined
     for (const then of this.#recent.toReversed()) {
@@ -127,13 +127,13 @@ export class PastOwners {
     }
   }
 
-  /** Lets go of what is older. To be called now and then. */
+  /** Deletes snapshots older than `before`. Call this periodically. */
   async forget(before: number): Promise<void> {
     const now = this.#now()
     if (now - this.#renewedAt < DAY_MS) return
     this.#renewedAt = now
     const latest = this.#recent.at(-1)
-    // Owners that have not changed for so long must not be forgotten.
+    // Write the latest snapshot again, so that unchanged owners do not expire.
     if (latest !== undefined && latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
     await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(H, V + 1) })
   }
@@ -149,7 +149,7 @@ function ownerOf(
   return then.nodes[(Buffer.from(then.owners, 'base64')[range] ?? 0) - 1]
 }
 
-/** Newest first. */
+/** The timestamp is negated so that keys sort newest first. */
 function keyOf(at: number): Uint8Array {
   const key = new Uint8Array(10)
   key.set([H, V])
@@ -157,14 +157,14 @@ function keyOf(at: number): Uint8Array {
   return key
 }
 
-// --- Which node each start was of, as far as this store has heard: past runs name the start that wrote their end.
+// --- Maps start IDs to node names. A history entry stores only the start ID of the process that wrote the outcome.
 
 export class StartNodes {
   readonly #store: Pick<SharedStore, 'cursor'>
   readonly #nodes = new Map<string, string>()
   #unwritten: StoreOp[] = []
   actors: Actors | undefined
-  /** The beginning of the start id of this start. */
+  /** The start ID prefix of this process. */
   own: Uint8Array = new Uint8Array(START_PREFIX_BYTES)
 
   constructor(store: Pick<SharedStore, 'cursor'>) {
@@ -204,18 +204,18 @@ export class StartNodes {
     return ops
   }
 
-  /** The start that an actor belongs to; without one it is this start. */
+  /** Returns the actor's start ID prefix, or this process's prefix if there is no actor. */
   of(actor: number): Uint8Array {
     if (actor < 0 || this.actors === undefined) return this.own
     return this.actors.startIdOf(actor).subarray(0, START_PREFIX_BYTES)
   }
 
-  /** Undefined: it is not known here. */
+  /** Returns the node of a start ID, or undefined if it is unknown. */
   nodeOf(start: Uint8Array): string | undefined {
     return this.#nodes.get(hexOf(start.subarray(0, START_PREFIX_BYTES)))
   }
 
-  /** All that are known: start in hex, and node. */
+  /** All known nodes, by start ID prefix in hex. */
   get all(): ReadonlyMap<string, string> {
     return this.#nodes
   }

@@ -1,6 +1,6 @@
 /**
- * Reads past runs, newest first: those of all tasks a page at a time, or those of one task. Each class of them lies in the order of the
- * ends, and so do those in memory: a page is a merge, and holds no more than itself.
+ * Reads the run history, newest first. Each retention class and the unflushed runs are sorted by end time, so a page is
+ * a streaming merge of those sources.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -31,13 +31,13 @@ import {
 import type { PastRuns } from './past-runs.ts'
 
 export interface PastQuery {
-  /** Ended at or after this, and before that. */
+  /** Matches runs with `since <= endedAt < until`. */
   readonly since: number
   readonly until: number
   readonly state: RunState | undefined
-  /** Undefined: all. */
+  /** The ranges to include, or undefined for all ranges. */
   readonly ranges: ReadonlySet<number> | undefined
-  /** The place of the page before, as bytes. */
+  /** The encoded position at which the previous page ended. */
   readonly after: Uint8Array | undefined
   readonly limit: number
   readonly fits: (run: PastRun) => boolean
@@ -45,7 +45,7 @@ export interface PastQuery {
 
 export interface PastPage {
   readonly runs: readonly PastRun[]
-  /** Where the next page begins; undefined: this was the last. */
+  /** The cursor for the next page, or undefined on the last page. */
   readonly after: Uint8Array | undefined
 }
 
@@ -55,10 +55,10 @@ interface Entry {
   readonly value: Uint8Array
 }
 
-/** Runs that are looked at for one page: beyond it the page is short, or empty. */
+/** The maximum number of runs scanned for one page. If it is reached, the page may be short or empty. */
 const LOOKED_MAX = 20_000
 const CHUNK = 200
-/** Of results, errors and the like in one page. */
+/** The size limit of one page, including results and errors. */
 const PAGE_BYTES = 4 * 1024 * 1024
 
 export class PastReader {
@@ -81,7 +81,7 @@ export class PastReader {
       for (let looked = 0; ; ) {
         const next = await nextOf(sources)
         if (next === undefined) return { runs, after: undefined }
-        // The same run may be in memory and on the disk, or have come from another store as well.
+        // Skip duplicates. A run can be both in memory and on disk, or have also come from another replica.
         if (last !== undefined && Buffer.compare(last, next.place) === 0) continue
         last = next.place
         const { endedAt, range } = placeFrom(next.place)
@@ -124,7 +124,7 @@ export class PastReader {
     return this.#sorted?.entries ?? []
   }
 
-  /** Past runs of one task, newest first; `instant`: only the ends of that run. */
+  /** Returns a task's history, newest first. With `instant`, returns only the outcomes of that occurrence. */
   async ofTask(range: number, id: string, limit: number, instant?: number): Promise<PastRun[]> {
     const isMeant = (place: PastPlace): boolean => instant === undefined || place.instant === instant
     const found = new Map<string, PastRun | undefined>()
@@ -158,7 +158,7 @@ export class PastReader {
     return runs.filter(run => run !== undefined).slice(0, limit)
   }
 
-  /** The notes of these runs by those who wrote their ends. */
+  /** Returns each run's notes from the process that wrote its outcome. */
   async notesOf(runs: readonly PastRun[]): Promise<Array<RunNotes | undefined>> {
     if (runs.length === 0) return []
     const places = runs.map(({ ended }) => placeOfPast(ended))
@@ -172,7 +172,7 @@ export class PastReader {
     })
   }
 
-  /** All notes of one run, of every node that had an attempt of it. */
+  /** Returns a run's notes, merged from all nodes that recorded an attempt. */
   async allNotesOf(place: Omit<PastPlace, 'endedAt'>): Promise<RunNotes | undefined> {
     const fresh = this.#past.freshNotes(place)
     const own = hexOf(notesKey(place, this.#past.startNodes.own))
@@ -206,7 +206,7 @@ function entryOf(key: Uint8Array, value: Uint8Array): Entry {
   return { kind: ((key[2] as number) << 8) | (key[3] as number), place: key.subarray(PAST_KEY_HEAD), value }
 }
 
-/** Entries in the order of their places: some in memory, then those of a cursor. */
+/** One sorted input of the merge. It yields the given entries, and then those of the cursor. */
 class Source {
   #entries: readonly Entry[]
   #at = 0
@@ -217,7 +217,7 @@ class Source {
     this.#cursor = cursor
   }
 
-  /** Undefined: there is no more. */
+  /** Returns the next entry without consuming it, or undefined at the end. */
   async peek(): Promise<Entry | undefined> {
     if (this.#at >= this.#entries.length && this.#cursor !== undefined) {
       const page = await this.#cursor.next(CHUNK)
@@ -249,7 +249,7 @@ async function nextOf(sources: Source[]): Promise<Entry | undefined> {
   let least: Entry | undefined
   for (let i = 0; i < sources.length; i++) {
     const source = sources[i] as Source
-    // Mostly it is at hand: a promise for each of 100,000 runs would take longer than all the rest.
+    // Avoid `await` for a buffered entry. One promise per run would dominate a scan of 100,000 runs.
     const entry = source.hasHead ? source.head : await source.peek()
     if (entry === undefined) {
       await source.close()

@@ -1,20 +1,21 @@
 /**
- * A past run: a run that has ended, as the store keeps it for days, in the order of its end (past-runs.ts). Its task may have gone
- * long since, so it comes with what the task was, without the payload.
+ * The storage format of the run history (past-runs.ts). An entry can outlive its task by days, so it includes the
+ * task's definition without the payload.
  *
- * All lie under `h`, which no other part of the store reads:
- *   h r <class> <end> <range> <instant> <id>   the run; newest first, so that a page is read from front to back
- *   h t <range> <id> 0 <end> <instant>         its class, to find the runs of one task, newest first
- *   h n <instant> <range> <id> 0 <start>       notes of its attempts by one start of a node (attempt-notes.ts)
- *   h c <hour> <range>                         counts of all that ended in that hour, by handler (run-counts.ts)
- *   h b <start>                                the node of that start
- *   h l <range> <id>                           the last success of a recurring task (last-successes.ts)
- *   h v, h s                                   who owned the ranges (past-owners.ts)
- *   h w                                        copied ranges whose past runs have yet to come (past-copies.ts)
- *   h m                                        how large all is, and how far the journal is counted
+ * All keys start with `h`. `<class>` is a retention class, and `<start>` is the prefix of a process's start ID.
  *
- * Value of a run: u8 format, 4 bytes start (the beginning of the start id that wrote the end), lenBytes of an ended run (ended-run.ts),
- * which has a checksum of its own.
+ * - `h r <class> <end> <range> <instant> <id>`: the run. Keys sort newest first, so pages are read sequentially.
+ * - `h t <range> <id> 0 <end> <instant>`: the run's class. This is the index by task, newest first.
+ * - `h n <instant> <range> <id> 0 <start>`: the attempt notes that one process wrote (attempt-notes.ts).
+ * - `h c <hour> <range>`: hourly counts by handler (run-counts.ts).
+ * - `h b <start>`: the node of that process.
+ * - `h l <range> <id>`: the last success of a recurring task (last-successes.ts).
+ * - `h v`, `h s`: the ownership history (past-owners.ts).
+ * - `h w`: copied ranges whose history has not been fetched yet (past-copies.ts).
+ * - `h m`: the size of each class, and the last journal blob that was counted.
+ *
+ * A run's value is: u8 format, 4 bytes `<start>` of the process that wrote the outcome, and lenBytes of a finished run
+ * (ended-run.ts), which has its own checksum.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../../lib/bytes.ts'
@@ -33,10 +34,10 @@ const M = 0x6d
 
 const FORMAT = 1
 const ENTRY_BYTES_MAX = 1024 * 1024
-/** A larger result of a completed run is not kept for long, bytes. */
+/** The run history omits results that are larger than this. */
 const PAST_RESULT_BYTES_MAX = 4096
 
-/** The place of a past run in the order of all: newest first, then by range, instant and task. */
+/** A run's sort position in the history: newest first, then by range, occurrence and task ID. */
 export interface PastPlace {
   readonly endedAt: number
   readonly range: number
@@ -46,14 +47,14 @@ export interface PastPlace {
 
 export interface PastRun {
   readonly ended: EndedRun
-  /** The beginning of the start id of the node that wrote the end: names that node, and its notes of the run. */
+  /** The start ID prefix of the process that wrote the outcome. It identifies the node and its attempt notes. */
   readonly start: Uint8Array
-  /** As it is stored. */
+  /** The retention class, as encoded by `classOf`. */
   readonly kind: number
   readonly value: Uint8Array
 }
 
-/** Runs that count as failures: they are kept longest. */
+/** Whether the state counts as a failure. Failures are retained longest. */
 export function isFailure(state: RunState): boolean {
   return state === 'failed' || state === 'unknown' || state === 'missed'
 }
@@ -62,7 +63,10 @@ const HOUR_MS = 3_600_000
 const FAILURE = 0x8000
 const HOURS_MAX = 0x7fff
 
-/** How long a run is kept, in whole hours, and whether it is a failure: runs of one class are deleted together. */
+/**
+ * Encodes a retention class: the retention time in whole hours, plus a failure flag. Runs of one class are deleted
+ * together.
+ */
 export function classOf(keepMs: number, failure: boolean): number {
   const hours = Math.min(HOURS_MAX, Math.max(1, Math.ceil(keepMs / HOUR_MS)))
   return failure ? FAILURE | hours : hours
@@ -97,7 +101,7 @@ export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'end
   return { start, ended: decodeEnded(reader.lenBytes(ENTRY_BYTES_MAX), range) }
 }
 
-/** A copy of the run as it is now: the original may be retried. A large result is left out. */
+/** Copies the run, because a retry may modify the original. A large result is omitted. */
 export function pastCopy(run: Run): Run {
   const copy = new Run(run.instant, run.manual)
   copy.state = run.state
@@ -119,7 +123,7 @@ export function placeOfPast({ range, taskId, run }: EndedRun): PastPlace {
   return { endedAt: run.endedAt, range, instant: run.instant, id: taskId }
 }
 
-/** A run that the index does not have yet. */
+/** A history entry that has not been flushed to the index yet. */
 export interface FreshRun {
   readonly kind: number
   readonly place: Uint8Array
@@ -129,7 +133,7 @@ export interface FreshRun {
 
 // --- keys
 
-/** The order of places, as bytes: the part of a run's key behind its class. */
+/** Encodes a position as sortable bytes. In a run's key, these bytes follow the class. */
 export function placeKey({ endedAt, range, instant, id }: PastPlace): Uint8Array {
   const key = new Uint8Array(18 + id.length)
   putF64(key, 0, -endedAt)
@@ -157,7 +161,7 @@ export function pastKey(kind: number, place: Uint8Array): Uint8Array {
   return key
 }
 
-/** The runs of a class, from an end (epoch ms) to older ones. */
+/** The key range of a class's runs that ended at or before `at` (epoch ms). */
 export function pastOlderThan(
   kind: number,
   at = Number.POSITIVE_INFINITY,
@@ -180,7 +184,7 @@ export function pastTaskKey({ endedAt, range, instant, id }: PastPlace): Uint8Ar
   return key
 }
 
-/** The runs of one task. */
+/** The key range of one task's runs. */
 export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
   const gte = new Uint8Array(5 + id.length)
   putTask(gte, range, id)
@@ -189,7 +193,7 @@ export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Ui
   return { gte, lt }
 }
 
-/** The place that a key of pastTaskKey names. Throws CorruptBytes. */
+/** Decodes the position from a key made by `historyTaskKey`. Throws CorruptBytes. */
 export function placeOfTaskKey(key: Uint8Array): PastPlace {
   const end = key.length - 17
   if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
@@ -208,7 +212,7 @@ export function notesKey(place: Omit<PastPlace, 'endedAt'>, start: Uint8Array): 
   return key
 }
 
-/** The common beginning of the keys of one run's notes, followed by `more` free bytes. */
+/** The key prefix of one run's notes, followed by `more` unused bytes. */
 function notesHead({ range, instant, id }: Omit<PastPlace, 'endedAt'>, more: number): Uint8Array {
   const key = new Uint8Array(13 + id.length + more)
   key[0] = H
@@ -224,7 +228,7 @@ export function isNotesKey(key: Uint8Array): boolean {
   return key[0] === H && key[1] === N && key.length > 13 + START_PREFIX_BYTES
 }
 
-/** All notes of one run. */
+/** The key range of one run's notes. */
 export function notesOf(place: Omit<PastPlace, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
   const gte = notesHead(place, 0)
   const lt = gte.slice()
@@ -232,7 +236,7 @@ export function notesOf(place: Omit<PastPlace, 'endedAt'>): { gte: Uint8Array; l
   return { gte, lt }
 }
 
-/** Notes of runs that were due before an instant. */
+/** The key range of the notes of runs that were due before `instant`. */
 export function notesBefore(instant: number): { gte: Uint8Array; lt: Uint8Array } {
   const lt = new Uint8Array(10)
   lt.set([H, N])
@@ -240,7 +244,7 @@ export function notesBefore(instant: number): { gte: Uint8Array; lt: Uint8Array 
   return { gte: Uint8Array.of(H, N), lt }
 }
 
-/** The hour in which a run ended, since 1970. */
+/** Converts a timestamp to whole hours since 1970. */
 export function hourOf(at: number): number {
   return Math.floor(at / HOUR_MS)
 }
@@ -254,7 +258,7 @@ export function countsKey(hour: number, range: number): Uint8Array {
   return key
 }
 
-/** Counts from one hour up to, not including, another. */
+/** The key range of the counts from hour `from` (inclusive) to hour `to` (exclusive). */
 export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: Uint8Array } {
   return { gte: countsKey(from, 0).subarray(0, 10), lt: countsKey(to, 0).subarray(0, 10) }
 }
@@ -264,7 +268,7 @@ export function countsPlace(key: Uint8Array): { hour: number; range: number } {
   return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
 }
 
-/** The nodes of all starts. */
+/** The key range that maps start IDs to nodes. */
 export const ALL_STARTS = { gte: Uint8Array.of(H, B), lt: Uint8Array.of(H, B + 1) }
 
 export function startKey(start: Uint8Array): Uint8Array {

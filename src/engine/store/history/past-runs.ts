@@ -1,10 +1,10 @@
 /**
- * Past runs: all that ended, for as long as users ask about it. Failures stay whole; of a busy handler's successes so many an hour, and
- * some of each minute; the rest is counted (run-counts.ts).
+ * The run history stores finished runs for queries. It stores every failure, and samples the successes of a busy
+ * handler per hour and per minute. All runs are counted (run-counts.ts).
  *
- * Each store of a range makes them from the changes that it applies, like the ended tasks of ended-runs.ts, so they are where the tasks
- * are. The same run has the same key everywhere: what comes twice, after a crash or from another store, is there once. They are in
- * memory, and in the journal, until the next spill writes them in one piece. Only notes (attempt-notes.ts) are written by themselves.
+ * Each replica builds the history from the changes that it applies. A run has the same key on every replica, so a run
+ * that is replayed or received twice is stored once. Entries stay in memory, backed by the journal, until the next
+ * flush. Attempt notes (attempt-notes.ts) are written separately.
  */
 
 import { readable } from '../../../lib/bytes.ts'
@@ -35,7 +35,7 @@ import {
 import { Retention } from './retention.ts'
 import { RunCounts } from './run-counts.ts'
 
-/** Notes as they are written, and sent to others. */
+/** Encoded attempt notes, as stored and as sent to other replicas. */
 export interface WrittenNotes {
   readonly range: number
   readonly key: Uint8Array
@@ -53,20 +53,20 @@ interface FreshNotes {
 }
 
 interface PastMeta {
-  /** Blobs up to this number are counted. */
+  /** The hourly counts include all journal blobs up to this number. */
   readonly countedSeq: number
-  /** Bytes of each class. */
+  /** The size of each retention class, in bytes. */
   readonly classes: Readonly<Record<string, number>>
-  /** Last successes are kept. Missing from stores of earlier versions. */
+  /** True if last successes are stored separately. Older versions do not write this field. */
   readonly hasSuccesses?: boolean
 }
 
 const NOTES_MS = 1000
-/** Unjournaled runs in one write. */
+/** The maximum number of unjournaled runs in one write. */
 const RUNS_AT_ONCE = 500
-/** Notes of one write. More: fewer writes, and due runs wait for longer: a thousand take 20 ms. */
+/** The maximum number of notes in one write. Larger batches delay due runs: 1,000 notes take 20 ms. */
 const NOTES_AT_ONCE = 64
-/** Notes of runs that go on which wait to be written: beyond it these come with the end. */
+/** If this many notes are waiting to be written, an unfinished run's notes are written only when the run ends. */
 const OPEN_NOTES_MAX = 1000
 
 export class PastRuns {
@@ -78,24 +78,24 @@ export class PastRuns {
   readonly successes: LastSuccesses
   readonly #retention: Retention
   #fresh: FreshRun[] = []
-  /** Grows with each change of `fresh`. */
+  /** Incremented whenever `unflushed` changes. */
   version = 0
   #countedSeq = 0
   #isCounting = true
-  /** The store had no past runs when it was opened. */
+  /** True if the store had no run history when it was opened. */
   isNew = false
-  /** Until they are written. */
+  /** Attempt notes that are waiting to be written. */
   readonly #notes = new Map<string, FreshNotes>()
-  /** Fresh runs that have to survive a restart, although no journal entry restores them. */
+  /** Unflushed runs that must survive a restart, although no journal entry restores them. */
   #unjournaled = new Set<FreshRun>()
   #notesTimer: { cancel(): void } | undefined
-  /** Notes were written here: the other stores of their ranges have to get them. */
+  /** Called with local notes and runs that must be sent to the other replicas. */
   noted: (notes: readonly WrittenNotes[], runs: readonly FreshOfRange[]) => void = () => undefined
-  /** `adopt` has stored runs that were new here. */
+  /** Called after `adopt` has stored new runs. */
   adopted: () => void = () => undefined
-  /** Other stores have past runs of the range that this store cannot derive from changes. */
+  /** Called when other replicas have history for the range that this replica cannot derive from changes. */
   incomplete: (range: number) => void = () => undefined
-  /** The tasks of a range were deleted here. */
+  /** Called when the range's tasks are deleted from this store. */
   deleted: (range: number) => void = () => undefined
 
   constructor(options: PastRunsOptions, clock: Clock, store: RetryingStore) {
@@ -113,10 +113,10 @@ export class PastRuns {
     })
   }
 
-  /** Before the journal is replayed. */
+  /** Loads the history's metadata. Call this before the journal is replayed. */
   async open(ownStart: Uint8Array, node: string): Promise<void> {
     await this.startNodes.open(ownStart, node)
-    // Runs of this start may be read from the journal by the next one, before anything of it was written.
+    // Store this boot's node name now. The next boot may replay its runs before any flush has happened.
     await this.#store.write(this.startNodes.takeOps(), false)
     const [value, seen] = await this.#store.getMany([PAST_META_KEY, SEEN_KEY])
     this.owners.open(seen)
@@ -132,17 +132,20 @@ export class PastRuns {
     for (const [kind, bytes] of Object.entries(classes)) this.classes.set(Number(kind), bytes)
   }
 
-  /** By class (retention.ts): bytes on the disk. */
+  /** The size of each retention class on disk, in bytes (retention.ts). */
   get classes(): Map<number, number> {
     return this.#retention.classes
   }
 
-  /** The changes of this blob are applied next; undefined: the replay is over. */
+  /** Announces the blob that is replayed next, so that no run is counted twice. Pass undefined when replay ends. */
   replaying(seq: number | undefined): void {
     this.#isCounting = seq === undefined || seq > this.#countedSeq
   }
 
-  /** A run has ended. True if it is kept, not only counted. `isCopy`: its end was counted elsewhere. */
+  /**
+   * Adds a finished run, and returns true if it was stored rather than only counted. With `isCopy`, another replica has
+   * already counted the run.
+   */
   add(record: TaskRecord, run: Run, isCopy = false): boolean {
     const { definition, range } = record
     const { name, policy, recurring } = definition
@@ -156,7 +159,10 @@ export class PastRuns {
     return true
   }
 
-  /** A run that no change tells of: the other stores of its range have to get it. `isDurable`: it is written with the next notes. */
+  /**
+   * Adds a run that appears in no change, and sends it to the other replicas. With `isDurable`, the run is written with
+   * the next batch of notes.
+   */
   addHere(record: TaskRecord, run: Run, isDurable = false): void {
     if (!this.add(record, run)) return
     const last = this.#fresh.at(-1) as FreshRun
@@ -166,7 +172,7 @@ export class PastRuns {
     this.#writeSoon()
   }
 
-  /** The same for a run without a record. */
+  /** Adds a finished run whose task has no record. */
   addEnded(ended: EndedRun): void {
     const { range, name, run, task } = ended
     if (this.#isCounting) this.counts.add(range, name, run.state as RunEnd, run.endedAt)
@@ -174,7 +180,7 @@ export class PastRuns {
     if (kind !== undefined) this.#keep(kind, ended)
   }
 
-  /** Runs of finished tasks that nobody has decoded: they are counted only. */
+  /** Counts a completed run without decoding or storing it. */
   addCount(range: number, name: string, at: number): void {
     if (this.#isCounting) this.counts.add(range, name, 'completed', at)
   }
@@ -194,26 +200,26 @@ export class PastRuns {
     return this.#fresh
   }
 
-  /** Deletes what is old, or too much. To be called each second. */
+  /** Deletes runs that exceed the age or size limit. Call this every second. */
   sweep(now: number): void {
     this.#retention.sweep(now)
   }
 
-  // --- the next spill
+  // --- flushing
 
   get fresh(): readonly FreshRun[] {
     return this.#fresh
   }
 
-  /** To be called before takeOps. */
+  /** Reads the stored values that `takeOps` updates. */
   async load(): Promise<void> {
     await this.counts.load()
     await this.successes.load()
   }
 
   /**
-   * The operations for the next synced batch of a spill, after load(); `stored` is to be called after it. `seq`: the last blob
-   * with a change that has been applied.
+   * Returns the writes for the next synced batch of a flush. Call `load` first, and `stored` after the write. `seq` is
+   * the last journal blob with an applied change.
    */
   takeOps(seq: number): { ops: StoreOp[]; stored: () => void } {
     const taken = [...this.#fresh]
@@ -251,9 +257,9 @@ export class PastRuns {
 
   // --- notes
 
-  /** Writes notes of a run within a second; `notes` is asked then. */
+  /** Writes a run's notes within a second. The `notes` callback is evaluated at that time. */
   note(place: Omit<PastPlace, 'endedAt'>, notes: () => RunNotes, isLast: boolean): void {
-    // Those of an ended run have all that came before.
+    // Skipping is safe, because a run's final notes include all earlier ones.
     if (!isLast && this.#notes.size >= OPEN_NOTES_MAX) return
     this.#notes.set(nameOf(place), { place, notes })
     this.#writeSoon()
@@ -266,7 +272,10 @@ export class PastRuns {
     })
   }
 
-  /** By default in one write, as a process that ends has little time. A store that failed has ended the engine already. */
+  /**
+   * Writes the pending notes. The default is a single batch, because shutdown has little time. Callers may ignore
+   * errors, because a store failure stops the engine.
+   */
   async writeNotes(atOnce = Number.POSITIVE_INFINITY): Promise<void> {
     const names = [...this.#notes.keys()]
     for (let at = 0; at < names.length; at += atOnce)
@@ -283,7 +292,9 @@ export class PastRuns {
     this.#keepFresh(run => !taken.has(run))
   }
 
-  /** Notes as they are by now. The last ones are synced, as no later write need come that would do it. */
+  /**
+   * Writes the current notes of these runs. The last batch is synced, because no later write is guaranteed to follow.
+   */
   async #writeSome(names: readonly string[], isLast: boolean): Promise<void> {
     const taken = names.map(name => this.#notes.get(name))
     const written: WrittenNotes[] = []
@@ -297,7 +308,9 @@ export class PastRuns {
     for (const [i, name] of names.entries()) if (this.#notes.get(name) === taken[i]) this.#notes.delete(name)
   }
 
-  /** A run may have left memory between two attempts: then its notes begin with a later one. */
+  /**
+   * Prepends the stored notes. If a run was evicted between attempts, its in-memory notes lack the earlier attempts.
+   */
   async #withEarlier(key: Uint8Array, notes: RunNotes): Promise<RunNotes> {
     const first = notes.attempts[0]?.attempt ?? 1
     if (first <= 1) return notes
@@ -313,17 +326,17 @@ export class PastRuns {
     }
   }
 
-  /** Notes of this start that are not written yet. */
+  /** Returns this process's notes for the run, if they have not been written yet. */
   freshNotes(place: Omit<PastPlace, 'endedAt'>): RunNotes | undefined {
     return this.#notes.get(nameOf(place))?.notes()
   }
 
-  /** Notes that the owner of a range has sent. */
+  /** Stores notes received from a range's owner. */
   async adoptNotes(notes: readonly WrittenNotes[]): Promise<void> {
     await this.#store.write(notes.map(putOf), false)
   }
 
-  /** Runs of another store; `rest`: what else is to be written with them. */
+  /** Stores runs from another replica. `extraOps` are written in the same batch. */
   async adopt(
     runs: readonly Pick<FreshRun, 'kind' | 'place' | 'value'>[],
     rest: readonly StoreOp[],
@@ -337,7 +350,7 @@ export class PastRuns {
     if (known.includes(undefined)) this.adopted()
   }
 
-  /** Writes the last notes; the rest is in the journal. */
+  /** Writes the remaining notes. Everything else can be recovered from the journal. */
   async stop(): Promise<void> {
     this.#retention.stop()
     this.#notesTimer?.cancel()

@@ -1,6 +1,7 @@
 /**
- * How long past runs are kept, and how many. Each is in a class by its lifetime, failures apart from others. What is too old goes, and
- * where all are too much the oldest of the fullest class, failures last. Of a busy handler only so many successes are kept at all.
+ * Enforces the age and size limits of the run history. Runs are grouped into classes by retention time, with separate
+ * classes for failures. If the history is too large, the oldest runs of the largest class are deleted, failures last.
+ * The successes of a busy handler are sampled.
  */
 
 import { RecentMap } from '../../../lib/fast-maps.ts'
@@ -40,9 +41,9 @@ const MINUTE_MS = 60_000
 const SWEEP_MS = 60_000
 const SWEEP_RUNS = 1000
 const HANDLERS_MAX = 10_000
-/** Of what is kept of a handler's successes, for each of its tenants besides. */
+/** Each tenant gets this fraction of the handler's sampling quota in addition. */
 const TENANT_SHARE = 1 / 20
-/** More lifetimes than these are rounded up, as each is read by itself. */
+/** Beyond this number of classes, retention times are rounded up, because a query needs one cursor per class. */
 const CLASSES_MAX = 24
 
 interface Allowance {
@@ -58,7 +59,7 @@ interface RetentionParts {
   readonly counts: RunCounts
   readonly owners: PastOwners
   readonly successes: LastSuccesses
-  /** Keeps of the runs that are not written yet only these, and returns them. */
+  /** Discards the unflushed runs that fail the predicate, and returns the rest. */
   readonly keepFresh: (isYoung: (run: FreshRun) => boolean) => readonly FreshRun[]
   /** The operation that writes the sizes of the classes. */
   readonly metaOp: () => StoreOp
@@ -69,10 +70,10 @@ export class Retention {
   readonly #parts: RetentionParts
   readonly #clock: Clock
   readonly #store: RetryingStore
-  /** By class: bytes on the disk. */
+  /** The size of each retention class on disk, in bytes. */
   readonly classes = new Map<number, number>()
   readonly #allowances = new RecentMap<string, Allowance>()
-  /** False: the store is of an earlier version, which had last successes among its past runs only. */
+  /** False if an older version wrote the store, so last successes must still be extracted from the run history. */
   hasSuccesses = true
   #sweptAt = Number.NEGATIVE_INFINITY
   #sweeping = false
@@ -85,7 +86,7 @@ export class Retention {
     this.#store = parts.store
   }
 
-  /** The class in which an ended run is kept; undefined: it is only counted. */
+  /** Returns the retention class of a finished run, or undefined if the run is only counted. */
   classOf(
     name: string,
     policy: Policy | undefined,
@@ -94,7 +95,7 @@ export class Retention {
   ): number | undefined {
     const { failedMs, othersMs } = this.#options
     const failure = isFailure(run.state)
-    // It had failed, which is kept as long: without its later end it would seem to stand.
+    // A manual retry is retained as long as the failure before it. Otherwise the failure would look unresolved.
     const isAgain = run.retryRound > 0
     const keep = policy?.keep
     const keepMs = keep?.ageMs ?? (failure || isAgain ? failedMs : othersMs)
@@ -108,7 +109,7 @@ export class Retention {
     return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
   }
 
-  /** A tenant with many runs takes no room from the others. */
+  /** Each tenant has its own quota, so that a busy tenant cannot crowd out the others. */
   #allowsTenant(name: string, at: number, tenant: string | undefined): boolean {
     return tenant !== undefined && this.#allows(`${name}\0${tenant}`, at, TENANT_SHARE)
   }
@@ -139,7 +140,7 @@ export class Retention {
     return allowance.ofMinute++ < minuteMax
   }
 
-  /** A run was written. */
+  /** Adds a written run to the size of its class. */
   added(kind: number, place: Uint8Array, value: Uint8Array): void {
     this.#resize(kind, sizeOf(place, value))
   }
@@ -148,7 +149,7 @@ export class Retention {
     this.classes.set(kind, Math.max(0, (this.classes.get(kind) ?? 0) + bytes))
   }
 
-  /** Deletes what is old, or too much. To be called each second. */
+  /** Deletes runs that exceed the age or size limit. Call this every second. */
   sweep(now: number): void {
     if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < SWEEP_MS)) return
     this.#sweeping = true
@@ -156,14 +157,14 @@ export class Retention {
       .then(isDone => {
         if (isDone) this.#sweptAt = now
       })
-      // What is not deleted now is the next time.
+      // The next sweep retries a failed deletion.
       .catch(() => undefined)
       .finally(() => {
         this.#sweeping = false
       })
   }
 
-  /** A store of an earlier version has the successes of its tasks among its past runs only, and they are about to go. */
+  /** Migrates an older store by extracting each task's last success from the run history before it expires. */
   async #findSuccesses(): Promise<void> {
     for (const kind of [...this.classes.keys()].filter(each => !isFailureClass(each))) {
       const cursor = this.#store.cursor(pastOlderThan(kind))
@@ -217,7 +218,7 @@ export class Retention {
     return isDone
   }
 
-  /** False: there may be more. */
+  /** Deletes one page of expired runs. Returns false if more may remain. */
   async #deleteOldest(kind: number, before: number): Promise<boolean> {
     const cursor = this.#store.cursor(pastOlderThan(kind, before))
     try {
@@ -230,7 +231,7 @@ export class Retention {
     }
   }
 
-  /** Deletes the oldest of a class, so many bytes at least, or what is there. */
+  /** Deletes the oldest runs of a class until `bytes` are freed or the class is empty. */
   async #deleteSome(kind: number, bytes: number): Promise<void> {
     const cursor = this.#store.store.cursor({ ...pastOlderThan(kind), reverse: true })
     try {
@@ -262,7 +263,7 @@ export class Retention {
     return bytes
   }
 
-  /** Tasks that say how many of their runs are kept. */
+  /** Enforces `keep.runs` for the tasks of these runs. */
   limitTasks(runs: readonly FreshRun[]): void {
     const tasks = new Map<string, { readonly place: PastPlace; readonly runsMax: number }>()
     for (const { place, runsMax } of runs) {
@@ -274,7 +275,7 @@ export class Retention {
     const limit = async (): Promise<void> => {
       for (const { place, runsMax } of tasks.values()) await this.#limitTask(place, runsMax)
     }
-    // What is too much now is deleted after the task's next run.
+    // If this fails, the excess runs are deleted after the task's next run.
     limit().catch(() => undefined)
   }
 
@@ -303,7 +304,7 @@ export class Retention {
   }
 }
 
-/** With both keys. */
+/** The approximate stored size of a run, including both of its keys. */
 function sizeOf(place: Uint8Array, value: Uint8Array): number {
   return value.length + 2 * place.length + 16
 }

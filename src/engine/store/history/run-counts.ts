@@ -1,7 +1,7 @@
 /**
- * Counts of all runs that ended, for each handler and hour, by range: also of those that are not kept one by one. Each store of a
- * range counts for itself, the ends that it applies. A count is written with the next spill, which also says how far the journal is
- * counted, so that a replay counts the rest only.
+ * Counts finished runs by range, handler and hour, including runs that the history does not store. Each replica counts
+ * the outcomes that it applies. A flush writes the counts together with the journal position that they cover, so replay
+ * counts only later runs.
  */
 
 import { openJson, sealJson } from '../../../lib/checksum.ts'
@@ -11,10 +11,10 @@ import type { KeyRange, StoreOp } from '../../../ports/store.ts'
 import type { SharedStore } from '../retrying-store.ts'
 import { countsBetween, countsKey, countsPlace, hourOf } from './past-run.ts'
 
-/** In this order on disk: new ones come last. */
+/** This order is part of the storage format. Add new states at the end. */
 export const COUNTED: readonly RunEnd[] = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown']
 
-/** By handler: how many runs ended in each state of COUNTED. */
+/** For each handler, the number of runs that ended in each state of COUNTED. */
 type HourCounts = Map<string, number[]>
 
 interface Place {
@@ -22,14 +22,14 @@ interface Place {
   readonly range: number
 }
 
-/** Written hours whose counts stay in memory: a present hour of all ranges. More: fewer reads, more memory. */
+/** The maximum number of cached (hour, range) entries. This is enough for the current hour of all ranges. */
 const KNOWN_MAX = 2048
 
 export class RunCounts {
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
-  /** By hour and range: what has come since the last spill. */
+  /** The counts since the last flush, by hour and range. */
   #fresh = new RecentMap<number, HourCounts>()
-  /** The same as on the disk. */
+  /** A cache of the counts on disk. */
   readonly #known = new Map<number, HourCounts>()
 
   constructor(store: Pick<SharedStore, 'getMany' | 'cursor'>) {
@@ -46,7 +46,7 @@ export class RunCounts {
     addTo(counts, name, COUNTED.indexOf(state), count)
   }
 
-  /** Reads the written counts of the hours that have changed: to be called before takeOps. */
+  /** Reads the stored counts of the hours that have changed. Call this before `takeOps`. */
   async load(): Promise<void> {
     for (;;) {
       const missing = [...this.#fresh.keys()].filter(number => !this.#known.has(number))
@@ -73,7 +73,10 @@ export class RunCounts {
     return ops
   }
 
-  /** Counts that another store has of an hour: the greater of both hold, as each may have begun later. Returns what to write. */
+  /**
+   * Merges another replica's counts for an hour, and returns the write. The higher count wins, because either replica
+   * may have started counting late.
+   */
   async merge(place: Place, theirs: HourCounts): Promise<StoreOp> {
     const number = numberOf(place.hour, place.range)
     const [value] = await this.#store.getMany([keyOf(number)])
@@ -81,7 +84,7 @@ export class RunCounts {
     const fresh = this.#fresh.get(number)
     for (const [name, states] of theirs) {
       const [written = [], unwritten = []] = [known.get(name), fresh?.get(name)]
-      // What is not written yet comes on top, and they have counted it as well.
+      // Subtract the unflushed counts. The other replica has included those runs, and the next flush adds them here.
       const rest = (state: number): number => (states[state] ?? 0) - (unwritten[state] ?? 0)
       known.set(
         name,
@@ -92,7 +95,7 @@ export class RunCounts {
     return { type: 'put', key: keyOf(number), value: encodeCounts(known) }
   }
 
-  /** Hours from one up to, not including, another; in no order. */
+  /** Yields the counts from hour `from` (inclusive) to hour `to` (exclusive), in no particular order. */
   async *between(from: number, to: number): AsyncGenerator<Place & { readonly counts: HourCounts }> {
     const seen = new Set<number>()
     const cursor = this.#store.cursor(countsBetween(from, to))
@@ -117,7 +120,7 @@ export class RunCounts {
     }
   }
 
-  /** Forgets the hours that were over before an instant; returns their keys, which are to be deleted. */
+  /** Discards the hours that ended before `at`, and returns the key range that the caller must delete. */
   forget(at: number): KeyRange {
     const first = hourOf(at)
     for (const counts of [this.#fresh, this.#known])
@@ -162,7 +165,7 @@ function decodeCounts(value: Uint8Array): HourCounts {
   return openJson(value, 'a run history counter', read => countsFrom(read))
 }
 
-/** Throws an Error for anything else. */
+/** Validates decoded counts. Throws if they are malformed. */
 export function countsFrom(value: unknown): HourCounts {
   const counts: HourCounts = new Map()
   for (const [name, states] of Object.entries(value as object)) {
