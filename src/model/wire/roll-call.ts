@@ -55,7 +55,7 @@ export interface Resume {
 
 const NAME_BYTES_MAX = 1024
 
-/** Writes a query, or a response if `attempts` (a JSON array of ReportedAttempt) is given. */
+/** Writes a query, or a response if `attempts` (a JSON array of AttemptReportEntry) is given. */
 export function writeRollCall(out: ByteWriter, { asker, worker, number }: Question, attempts?: string): void {
   out.u8(attempts === undefined ? MESSAGE.rollCall : MESSAGE.kept)
   out.utf8(asker)
