@@ -53,3 +53,21 @@ describe.each([
     expect(booked.filter(booking => booking.endsWith(' 4'))).toEqual([])
   })
 })
+
+test('a clean-up that moves to another node receives the late step, and its replicas stay equal', async () => {
+  const undone: string[] = []
+  const bed = await StrictBed.start({
+    trip: async (run, node) => {
+      await run.step('quote', () => 1)
+      await run.step('book', () => node.sleep(15_000), { undo: () => undone.push(run.taskId) })
+    },
+  })
+  await bed.done(bed.api.schedule(IDS.map(id => ({ id, name: 'trip' }))), 10_000)
+  await bed.advance(1000)
+  await bed.done(Promise.all(IDS.map(id => bed.api.cancel(id))))
+  for (const node of [bed.add(), bed.add()]) await bed.restart(node)
+  await bed.advance(50_000)
+  await bed.expectConverged()
+  await bed.advance(20_000)
+  expect(undone.sort()).toEqual(IDS.toSorted())
+})

@@ -161,7 +161,8 @@ export class CleanUps {
   addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
     this.#addCompleted(cleanUp, cleanUp.steps, entries)
-    this.#lifecycle.writer.writeRun(cleanUp)
+    // If a second owner rewrote the unchanged run state, replicas would disagree about its writer.
+    this.#lifecycle.writer.writeNews(cleanUp)
   }
 
   /** A stored result is never replaced, because the entries may come from a superseded attempt. */
