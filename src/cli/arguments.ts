@@ -1,4 +1,4 @@
-/** Parses numbers, durations and JSON from the command line; and the errors that end a command, with its exit codes. */
+/** Parsers for numbers, durations and JSON on the command line, plus the CLI's error type and exit codes. */
 
 import { isCarillonError } from '../errors.ts'
 import { readJson } from '../lib/json.ts'
@@ -6,7 +6,7 @@ import { parseDuration } from '../model/task/schedule/duration.ts'
 
 export const EXIT = { done: 0, failed: 1, usage: 2, unreachable: 3 } as const
 
-/** An error that ends the command, in the CLI's own words. */
+/** An error that ends the command with a user-facing message and an exit code. */
 export class CliError extends Error {
   override readonly name = 'CliError'
   readonly exit: number
@@ -19,7 +19,7 @@ export class CliError extends Error {
   }
 }
 
-/** An invalid value from the user. */
+/** Creates the error for an invalid argument or flag. */
 export function wrongUse(message: string): CliError {
   return new CliError(EXIT.usage, 'INVALID', message)
 }
@@ -30,20 +30,20 @@ export function numberOf(text: string, flag: string, least: number, most: number
   throw wrongUse(`${flag} is '${text}'. Expected an integer from ${least} to ${most}.`)
 }
 
-/** Milliseconds of '10m', '1h30m', 'PT10M'. A number without a unit is refused, as it could mean seconds. */
+/** Parses '10m', '1h30m' or 'PT10M' into milliseconds. A number without a unit is ambiguous and is rejected. */
 export function durationOf(text: string, flag: string, parse = parseDuration): number {
   if (/^\d+$/.test(text))
     throw wrongUse(`${flag} needs a time unit, but got '${text}'. Did you mean ${text}s?`)
   try {
     return parse(text, flag)
   } catch (error) {
-    // A program may write a number.
+    // Only the API accepts a plain number of milliseconds, so remove that suggestion from the message.
     if (isCarillonError(error)) throw wrongUse(error.message.replace(', or milliseconds from 0', ''))
     throw error
   }
 }
 
-/** The value of a JSON text; `what` names the flag or file in errors. */
+/** Parses JSON. `what` names the flag or file in error messages. */
 export function jsonOf(text: string, what: string): unknown {
   try {
     return readJson(text, what)
@@ -57,19 +57,18 @@ export function jsonOf(text: string, what: string): unknown {
   }
 }
 
-/** Advice for quotes that the shell has removed. */
+/** Returns a hint if the shell appears to have stripped the quotes from a JSON value. */
 function quotesFor(text: string): string {
   if (/^\{[^"]*$/.test(text))
     return ' (put double quotes around JSON keys and strings, and single quotes around the whole value: \'{"to":"ann"}\')'
   return /^[^[{"]/.test(text) ? ' (a JSON string needs its own double quotes, like \'"text"\')' : ''
 }
 
-/** "1 task", "2 tasks". */
+/** Formats a count with its noun, such as "1 task" or "2 tasks". */
 export function counted(count: number, what: string): string {
   return `${count} ${what}${count === 1 ? '' : 's'}`
 }
 
-/** Without undefined fields. */
 export function given(fields: Record<string, unknown>): Record<string, unknown> {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }

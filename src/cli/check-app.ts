@@ -12,9 +12,9 @@ import { LocalNode } from '../api/local-node.ts'
 import { substituteNodes } from '../api/node-substitute.ts'
 import { loadModule } from './up/handlers-file.ts'
 
-/** The start is complete when no handler has been registered for this long, ms. */
+/** Startup counts as complete when no handler has been registered for this long. */
 const QUIET_MS = 2000
-/** The same once the application listens. */
+/** Replaces `QUIET_MS` once the application has called `listen()`. */
 const LISTENING_QUIET_MS = 200
 const START_MS_MAX = 30_000
 const POLL_MS = 50

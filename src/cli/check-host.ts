@@ -1,7 +1,7 @@
 /**
- * The program in which `carillon check` tries the handlers. What they do outside of steps is done at each entry, so also here: Node's
- * permissions keep this process from writing files and starting programs, and its sockets connect nowhere. That is a guard against
- * mistakes, not against code that wants to get out.
+ * The child process in which `carillon check` replays handlers. Code outside steps runs on every replay, so its side
+ * effects must be blocked. Node's permission model prevents file writes and child processes, and sockets are patched to
+ * fail. This protects against mistakes and is not a sandbox for hostile code.
  */
 
 import { Socket as Datagrams } from 'node:dgram'
@@ -10,7 +10,7 @@ import { SystemClock } from '../adapters/system/system-clock.ts'
 import { type CheckedRun, KEPT_FROM, Rehearsal, type StoredTask } from '../api/steps/rehearsal.ts'
 import { loadHandlers } from './up/handlers-file.ts'
 
-/** The first answer says that the handlers are loaded, each further one is to a list of tasks. */
+/** The first response signals that the handlers are loaded. Each later response covers one batch of tasks. */
 export type CheckAnswer = { readonly runs: readonly CheckedRun[] } | { readonly error: string }
 
 const [, , path = '', guard, mode] = process.argv
@@ -22,7 +22,7 @@ if (guard === 'guarded') {
   const refusal = (): Error =>
     Object.assign(new Error(`${KEPT_FROM}: connect`), { code: 'ERR_ACCESS_DENIED' })
   Socket.prototype.connect = function (this: Socket): Socket {
-    // As a refused connection is told: callers are ready for that.
+    // Fail asynchronously like a refused connection, which callers already handle.
     Object.assign(this, { connecting: true })
     setImmediate(() => this.destroy(refusal()))
     return this
@@ -31,7 +31,7 @@ if (guard === 'guarded') {
     throw refusal()
   }
 }
-// What a handler has begun beside its steps may fail without anybody hearing of it.
+// Background work that a handler started outside its steps may throw. Such errors must not end the check.
 process.on('uncaughtException', () => undefined)
 process.on('disconnect', () => process.exit())
 

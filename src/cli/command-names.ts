@@ -1,6 +1,6 @@
 /**
- * Finds the command that is meant. People know other names from other tools: each command has its own in `also`, and no other place knows
- * them. A name in the singular or plural will do as well.
+ * Resolves what the user typed to a command. Each command lists aliases familiar from other tools in `also`, and only
+ * this file interprets them. Singular and plural forms are interchangeable.
  */
 
 import { nearest } from '../lib/nearest.ts'
@@ -10,9 +10,9 @@ import { NODE } from './specs/options.ts'
 
 interface Found {
   readonly spec: CommandSpec
-  /** How many words name it. */
+  /** The number of arguments that make up the command name. */
   readonly taken: number
-  /** What the name says besides: `tail` follows. */
+  /** The flags that the alias implies. For example, `tail` implies `--follow`. */
   readonly flags: readonly string[]
 }
 
@@ -22,7 +22,7 @@ interface Name {
   readonly flags: readonly string[]
 }
 
-/** Names of two words first. */
+/** All command names and aliases. Two-word names come first so that the longest match wins. */
 const NAMES: readonly Name[] = COMMANDS.flatMap(spec =>
   [spec.name, ...(spec.also ?? [])].map(text => {
     const parts = text.split(' ')
@@ -34,7 +34,7 @@ const NAMES: readonly Name[] = COMMANDS.flatMap(spec =>
   }),
 ).sort((a, b) => b.words.length - a.words.length)
 
-/** Words that may mean several commands: none is guessed, as some can't be taken back. */
+/** Hints for words that could mean several commands. The CLI does not guess, because some commands are irreversible. */
 const OPEN: Readonly<Record<string, string>> = {
   start:
     'use `carillon up` to start a node, `trigger ID` to run a task now, or `resume ID` to resume a paused task',
@@ -44,7 +44,7 @@ const OPEN: Readonly<Record<string, string>> = {
   update: 'use `carillon schedule --id ID` to replace the schedule of a task',
 }
 
-/** The command that these words begin with. */
+/** Finds the command named by the first arguments. */
 export function commandOf(words: readonly string[]): Found | undefined {
   for (const isSame of [(a: string, b: string) => a === b, isOtherNumber])
     for (const { spec, words: name, flags } of NAMES)
@@ -52,12 +52,12 @@ export function commandOf(words: readonly string[]): Found | undefined {
   return undefined
 }
 
-/** 'log' and 'logs'. */
+/** Treats singular and plural forms, such as 'log' and 'logs', as equal. */
 function isOtherNumber(a: string, b: string): boolean {
   return a === b || (b.length > 2 && a.replace(/s$/, '') === b.replace(/s$/, ''))
 }
 
-/** The other names that begin so, for completion; none where a command does. */
+/** Returns the aliases that start with `typed`, for shell completion. Returns none if a command name matches. */
 export function otherNames(typed: string): ReadonlyArray<readonly [name: string, summary: string]> {
   if (typed === '' || COMMANDS.some(({ name }) => name.startsWith(typed))) return []
   return NAMES.flatMap(({ spec, words: [first = '', second] }) =>
@@ -65,7 +65,10 @@ export function otherNames(typed: string): ReadonlyArray<readonly [name: string,
   )
 }
 
-/** The words as the parser takes them: by the command's own name, its flags behind it, and `help` as a flag. */
+/**
+ * Rewrites the arguments for the parser: resolves aliases, moves flags after the command name, and turns `help` into
+ * `--help`.
+ */
 export function plainLine(argv: readonly string[]): readonly string[] {
   const lead = leadOf(argv)
   const rest = argv.slice(lead.length)
@@ -86,7 +89,7 @@ function helpLine(words: readonly string[]): readonly string[] {
   const found = commandOf(words)
   if (found !== undefined) return [...found.spec.name.split(' '), '--help']
   const [group] = withGroup(words)
-  // A wrong name is answered with the right one.
+  // Pass an unknown name on without `--help`, so that the parser suggests the correct name.
   return group === undefined || group.startsWith('-')
     ? ['--help']
     : isGroup(group)
@@ -94,7 +97,7 @@ function helpLine(words: readonly string[]): readonly string[] {
       : [group]
 }
 
-/** The options of a node stand before the command in other tools: `docker --host ... ps`. */
+/** Returns the connection flags before the command name. Other tools put them there, as in `docker --host ... ps`. */
 function leadOf(argv: readonly string[]): readonly string[] {
   let at = 0
   while (argv[at]?.startsWith('--') === true) {
@@ -110,7 +113,7 @@ function isGroup(word: string): boolean {
   return COMMANDS.some(({ name }) => name.startsWith(`${word} `))
 }
 
-/** With the group's own name, where its command is missing or wrong. */
+/** Normalizes the name of a command group when its subcommand is missing or unknown. */
 function withGroup(argv: readonly string[]): readonly string[] {
   const [first = ''] = argv
   const group = COMMANDS.map(({ name }) => name.split(' ')).find(
@@ -119,7 +122,9 @@ function withGroup(argv: readonly string[]): readonly string[] {
   return group === undefined ? argv : [group[0] as string, ...argv.slice(1)]
 }
 
-/** What to write in place of a word that is no command; `isKnown`: the parser has found a command that is close. */
+/**
+ * Returns a hint for an unknown command. `hasSuggestion` is true if the parser has already suggested a similar command.
+ */
 export function instead(word: string, isKnown: boolean): string | undefined {
   if (Object.hasOwn(OPEN, word)) return OPEN[word]
   if (isKnown) return undefined
@@ -127,6 +132,6 @@ export function instead(word: string, isKnown: boolean): string | undefined {
     word,
     NAMES.map(({ words }) => words[0] as string),
   )
-  // Of short words any is near to any other.
+  // All short words have a small edit distance, so their first letters must also match.
   return near === undefined || (word.length < 5 && near[0] !== word[0]) ? undefined : `did you mean ${near}?`
 }

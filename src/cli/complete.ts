@@ -1,10 +1,10 @@
 /**
- * Completion of the command line. The script of a shell is short and never changes: it asks `carillon complete -- <words>`,
- * which takes the commands from the parser's list, and ids and handlers from the running node. A node that does not answer
- * within 300 ms is left out, and errors are not shown, as they would disturb the command line.
+ * Shell completion. The shell's script calls `carillon complete -- <words>`, which takes commands from the command
+ * specs, and task IDs and handler names from the running node. The node gets 300 ms to respond. Errors are hidden,
+ * because they would garble the prompt.
  *
- * The answer has a candidate on each line, `value<TAB>text`, and at the end `:file`, `:directory` or `:none`: the kind of
- * path that the shell itself should complete.
+ * The output has one `value<TAB>description` line per candidate. The last line is `:file`, `:directory` or `:none`, the
+ * kind of path that the shell should complete itself.
  */
 
 import { EXIT } from './arguments.ts'
@@ -29,7 +29,10 @@ interface Candidates {
 
 const NONE: Candidates = { values: [], paths: 'none' }
 
-/** The hidden command `carillon complete -- <words>`: the words after `carillon`, the one at the cursor last. */
+/**
+ * Runs the hidden command `carillon complete -- <words>`. The words are those after `carillon`, up to the word at the
+ * cursor.
+ */
 export async function runComplete(words: readonly string[], world: World): Promise<number> {
   const context = new CommandContext(world, false)
   const { values, paths } = await candidatesOf(words, (kind, typed) =>
@@ -135,7 +138,7 @@ async function valuesOf(
   return { values: all.filter(([value]) => value.startsWith(typed)), paths: 'none' }
 }
 
-/** The candidates that the node has sent within the limit, which begins when the client is loaded. */
+/** Returns the candidates that the node sends within the timeout. The timeout starts after the client has loaded. */
 async function fromNode(
   context: CommandContext,
   kind: 'task' | 'handler',
@@ -169,7 +172,7 @@ async function addTasks(
   }
 }
 
-/** The options for finding the node, as far as they are written. */
+/** Extracts the connection flags that the user has typed so far. */
 function nodeFlags(words: readonly string[]): Flags {
   const value = (flag: string): string | undefined => {
     const at = words.indexOf(flag)

@@ -1,7 +1,7 @@
 /**
- * The context of a command: streams, environment, clock and access to nodes, all passed in, so that a test can run a command
- * in its own process and read its output. It decides about colour, and keeps control characters of payloads and logs off the
- * terminal.
+ * The context in which a command runs. Streams, environment, clock and node access are injected, so that a test can run
+ * a command in-process and read its output. The context also decides whether to use colour, and keeps control
+ * characters in payloads and logs from reaching the terminal.
  */
 
 import { readFile } from 'node:fs/promises'
@@ -14,14 +14,14 @@ import { type Flag, Flags } from './flags.ts'
 import type { Nodes } from './remote.ts'
 
 interface Output {
-  /** False: wait for 'drain'. */
+  /** Returns false if the caller should wait for the 'drain' event. */
   write(text: string): boolean
   once?(event: 'drain', listener: () => void): unknown
   readonly isTTY?: boolean | undefined
   readonly columns?: number | undefined
 }
 
-/** The machine as the CLI uses it. */
+/** The process and machine facilities that the CLI uses. Tests substitute their own. */
 export interface World {
   readonly stdout: Output
   readonly stderr: Output
@@ -30,12 +30,11 @@ export interface World {
   readonly now: () => number
   /** This machine's IANA zone, in which times are shown. */
   readonly zone: string
-  /** Why the zone is unknown, and UTC is used instead. */
+  /** The reason why the time zone could not be determined, if UTC is used as a fallback. */
   readonly zoneDoubt?: string | undefined
   readonly nodes: Nodes
-  /** Resolves after that long. */
   readonly sleep: (ms: number) => Promise<void>
-  /** Called when the reader of the output has gone (`carillon up | head`); without it the process ends. */
+  /** Called when the output pipe is closed, as in `carillon up | head`. Without this callback, the process exits. */
   onBrokenPipe?: (() => void) | undefined
 }
 
@@ -52,7 +51,7 @@ const UNREACHABLE = new Set([
 ])
 const STDIN_BYTES_MAX = 256 * 1024 * 1024
 
-/** The flags that name the node of a command. */
+/** The flags that select the node to which a command connects. */
 const NODE_FLAGS: readonly Flag[] = ['--data', '--url', '--token-file', '--join', '--mesh']
 
 export class CommandContext {
@@ -78,23 +77,26 @@ export class CommandContext {
     return this.world.zone
   }
 
-  /** The columns of the terminal; undefined without one: nothing is cut then. */
+  /** The terminal width in columns. Undefined if stdout is not a terminal, in which case output is not truncated. */
   get width(): number | undefined {
     const { isTTY, columns } = this.world.stdout
     return isTTY === true ? Math.max(40, columns ?? 80) : undefined
   }
 
-  /** Closes something when the command has ended. */
+  /** Registers a cleanup function to run when the command ends. */
   atEnd(close: () => Promise<void>): void {
     this.#ends.push(close)
   }
 
   async end(): Promise<void> {
-    // The command has reported its outcome already.
+    // Ignore cleanup errors, because the command has already reported its outcome.
     for (const close of this.#ends.splice(0)) await close().catch(() => undefined)
   }
 
-  /** Advice, with the commands in it for the node that this one is for: each `carillon ls` becomes `carillon ls --data DIR`. */
+  /**
+   * Adds the current connection flags to each command quoted in a hint. For example, `carillon ls` becomes `carillon ls
+   * --data DIR`.
+   */
   aimed(advice: string): string {
     const flagsOf = (flags: readonly Flag[]): string =>
       flags
@@ -103,29 +105,29 @@ export class CommandContext {
         )
         .join('')
     return advice.replace(/`(carillon (?!help )(\w+)(?![^`]*--(?:help|data))[^`]*)`/g, (_, command, name) => {
-      // What starts a node takes an address for something else.
+      // `carillon up` starts a node instead of connecting to one, so only `--data` applies to it.
       return `\`${command}${flagsOf(name === 'up' ? ['--data'] : NODE_FLAGS)}\``
     })
   }
 
-  /** Prints one or more lines on stdout, and waits while its reader is slow. */
+  /** Prints one or more lines on stdout, respecting backpressure. */
   async say(text: string): Promise<void> {
     const { stdout } = this.world
     if (stdout.write(`${text}\n`) || stdout.once === undefined) return
     await new Promise<void>(resolve => stdout.once?.('drain', resolve))
   }
 
-  /** For people: prints nothing with --json. */
+  /** Prints human-readable text. Prints nothing with `--json`. */
   async tell(text: string): Promise<void> {
     if (!this.json) await this.say(text)
   }
 
-  /** A value for programs, as JSON on one line. */
+  /** Prints a value as one line of JSON. */
   async data(value: unknown): Promise<void> {
     await this.say(JSON.stringify(value))
   }
 
-  /** A line on stderr. */
+  /** Prints a line on stderr, with secrets redacted. */
   warn(text: string): void {
     this.world.stderr.write(`${printable(redact(text))}\n`)
   }
@@ -148,8 +150,9 @@ export class CommandContext {
   }
 
   /**
-   * The text of a file, or of stdin for `-`, without a byte order mark. `what` names it in errors: 'the crontab'. Text that
-   * is neither UTF-8 nor UTF-16 is refused: a replaced letter would make another path, or another name.
+   * Reads a file, or stdin for `-`, and strips the byte order mark. `what` names the input in errors, such as 'the
+   * crontab'. Encodings other than UTF-8 and UTF-16 are rejected, because a replacement character would alter a path or
+   * name.
    */
   async read(path: string, what: string, decode = textOfFile): Promise<string> {
     if (path === '-') return decode(await this.readInput(what), `${what} on stdin`)
@@ -157,7 +160,7 @@ export class CommandContext {
     return decode(bytes, `${what} ${path}`)
   }
 
-  /** A person can answer questions: no stream is redirected, and neither `--json` nor the variable CI is set. */
+  /** True if the user can answer prompts: no stream is redirected, and neither `--json` nor the CI variable is set. */
   get isInteractive(): boolean {
     const { stdin, stdout, stderr, env } = this.world
     return !this.json && !env.CI && [stdin, stdout, stderr].every(({ isTTY }) => isTTY === true)
@@ -171,7 +174,7 @@ export class CommandContext {
     return false
   }
 
-  /** All of stdin. */
+  /** Reads stdin to its end. */
   async readInput(what: string): Promise<Buffer> {
     const chunks: Buffer[] = []
     let bytes = 0
@@ -188,7 +191,7 @@ export class CommandContext {
   }
 }
 
-/** The error for a file that can't be read, with advice. */
+/** Creates the usage error for a file that cannot be read, including a remedy. */
 export function unreadable(error: unknown, path: string, what: string): CliError {
   const { code, message } = error as NodeJS.ErrnoException
   const looksLikeSecret = /^[\w+,-]{24,}$|^[\w+/,=]{24,}=$/.test(path)
@@ -210,7 +213,7 @@ interface Fault {
   readonly exit: number
 }
 
-/** Any error as one line and an exit code, without a stack trace. */
+/** Converts any error to a code, a one-line message and an exit code. */
 export function faultOf(error: unknown): Fault {
   if (error instanceof CliError)
     return { code: error.code, message: oneLine(error.message), exit: error.exit }
@@ -236,7 +239,7 @@ export function shellWord(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 
-/** Colour is for terminals; NO_COLOR turns it off, FORCE_COLOR turns it on elsewhere. */
+/** Colour is on for terminals. NO_COLOR disables it, and FORCE_COLOR enables it for other outputs. */
 export function hasColour(output: Output, env: World['env']): boolean {
   if ((env.NO_COLOR ?? '') !== '') return false
   if (env.FORCE_COLOR !== undefined) return env.FORCE_COLOR !== '0' && env.FORCE_COLOR !== 'false'
@@ -244,8 +247,8 @@ export function hasColour(output: Output, env: World['env']): boolean {
 }
 
 /**
- * A long list as one JSON array with an item on each line: readers can parse it whole or line by line, and nothing is
- * held in memory.
+ * Streams a JSON array with one item per line. Consumers can parse it whole or line by line, and the list is never held
+ * in memory.
  */
 export async function sayJsonArray(
   context: CommandContext,

@@ -1,9 +1,10 @@
 /**
- * Finds the node that a command talks to: any node of the mesh with `--join`, otherwise `--url`, CARILLON_URL, or the node
- * that has the data directory open and has written its address and token there. A token is sent only to the address it is
- * for: that of a data directory is never sent to another url, nor to a process other than its writer. A directory with slots
- * may have several nodes: the first live one is used, and named if there are more; a command for one node only has to name
- * it.
+ * Finds the node to which a command connects. The order of precedence is `--join`, `--url`, CARILLON_URL, and then the
+ * data directory, where a running node records its address and token.
+ *
+ * The token from a data directory is sent only to the recorded address, and only while the process that wrote it is
+ * alive. A directory with slots may have several nodes. The first live one is used, unless the command acts on one
+ * specific node, which the user must then select.
  */
 
 import { readdir, readFile, stat } from 'node:fs/promises'
@@ -18,18 +19,18 @@ import type { RemoteNode } from './remote.ts'
 
 const DATA_DIR = './carillon-data'
 const TIMEOUT_MS = 30_000
-/** A node that has its data directory open for less may still be about to open its HTTP API. */
+/** A node that opened its data directory less than this long ago may still be starting its HTTP API. */
 const START_MS = 10_000
 const LOOK_AGAIN_MS = 100
-/** A process that was started together with the command takes as many looks to open its directory. */
+/** The number of polls to wait for a node that was launched together with this command to open its directory. */
 const BOOT_LOOKS = 10
-/** Whoever waits for longer is told why. */
+/** After this many polls, the command prints what it is waiting for. */
 const TOLD_AFTER = 10
 
 interface FindOptions {
-  /** `one`: the command acts on that node, not on its mesh. */
+  /** `one` means that the command acts on a specific node and not on the whole mesh. */
   readonly whose?: 'any' | 'one'
-  /** For a node that starts, or may be about to. */
+  /** Whether to wait for a node that is starting. */
   readonly waits?: boolean
 }
 
@@ -69,7 +70,9 @@ async function throughMesh(context: CommandContext, join: readonly string[]): Pr
   return node
 }
 
-/** Name and secret of the mesh. The secret comes from the environment, as all users of the machine can see the command line. */
+/**
+ * Returns the mesh name and secret. The secret comes from the environment, because other users can see command lines.
+ */
 function accessOf(
   name: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
@@ -82,7 +85,7 @@ export function dataDirOf(context: CommandContext): string {
   return context.flags.text('--data') ?? withoutLineEnd(context.world.env.CARILLON_DATA) ?? DATA_DIR
 }
 
-/** Variables from Windows files, or made with `echo`, may end with a line break. */
+/** A variable that comes from a Windows file or from `echo` may end with a line break. */
 function withoutLineEnd(text: string | undefined): string | undefined {
   return text?.replace(/[\r\n]+$/, '') || undefined
 }
@@ -90,7 +93,7 @@ function withoutLineEnd(text: string | undefined): string | undefined {
 function checkUrl(url: string, from: string): void {
   const parsed = URL.parse(url)
   const isAddress = parsed !== null && /^https?:$/.test(parsed.protocol)
-  // The user and password are not shown.
+  // This message must not repeat the URL, which contains credentials.
   if (isAddress && (parsed.username !== '' || parsed.password !== ''))
     throw wrongUse(
       `${from} must not contain a user name or password. Pass the API token with --token-file or CARILLON_TOKEN.`,
@@ -103,7 +106,7 @@ async function tokenFor(context: CommandContext, url: string): Promise<string | 
   if (context.flags.has('--token-file')) return context.flags.read('--token-file', readToken)
   const token = context.world.env.CARILLON_TOKEN?.trim()
   if (token !== undefined && token !== '') return token
-  // Without another token, that of the data directory is used if its node has this address.
+  // Fall back to the data directory's token, but only if its node has this address.
   const { nodes } = context.world
   const dataDir = dataDirOf(context)
   for (const directory of [dataDir, ...(await slotsOf(dataDir))]) {
@@ -125,7 +128,7 @@ async function readToken(path: string): Promise<string> {
   )
 }
 
-/** The API of the node that has the directory open, or an error that says why there is none. */
+/** Returns the API of the node that has the directory open, or throws an error that explains why there is none. */
 async function runningApi(
   context: CommandContext,
   dataDir: string,
@@ -150,7 +153,7 @@ async function runningApi(
   }
 }
 
-/** The API, or why there is none: no node runs there. */
+/** Returns the running node's API, or a message if no node is running in the directory. */
 async function apiOf(context: CommandContext, dataDir: string, whose: 'any' | 'one'): Promise<Api | string> {
   const { nodes } = context.world
   const found = await stat(dataDir).catch((error: NodeJS.ErrnoException) => error)
@@ -190,14 +193,14 @@ async function isAnyStarting(
   return false
 }
 
-/** Why a directory has no API; undefined if no node has it open. */
+/** Explains why the node that has the directory open cannot be reached. Returns undefined if no node has it open. */
 async function whyNoApi({ world }: CommandContext, dataDir: string): Promise<CliError | undefined> {
   const { nodes } = world
   const api = await nodes.findApi(dataDir).catch(() => undefined)
   const owner = await ownerOf(dataDir)
   const isHere = owner?.host === hostname()
   if (owner !== undefined && !isHere && api !== undefined) {
-    // The node may be in a container: from here its process can't be checked.
+    // The node may be in a container, where its process cannot be checked from here.
     return unreachable(
       `${dataDir} is in use by process ${owner.pid} on host ${owner.host}. Connect to that node with --url and --token-file. On its own host, its URL is ${api.url}`,
     )
@@ -243,7 +246,7 @@ async function slotApi(
   return first.api
 }
 
-/** The slots of a data directory, in their order. */
+/** Returns the paths of a data directory's slots in numeric order. */
 export async function slotsOf(dataDir: string): Promise<string[]> {
   const names = await readdir(dataDir).catch(() => [])
   const numbers = names.map(name => Number(SLOT.exec(name)?.[1] ?? Number.NaN)).filter(n => !Number.isNaN(n))
@@ -255,7 +258,7 @@ const SLOT = /^slot-([1-9]\d*)$/
 interface Owner {
   readonly pid: number
   readonly host: string
-  /** Epoch ms; NaN: not known. */
+  /** Epoch milliseconds, or NaN if unknown. */
   readonly startedAt: number
 }
 

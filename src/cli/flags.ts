@@ -1,12 +1,12 @@
 /**
- * The flags of a command: how one is described (specs/), and how its code reads those that were given. Code names a flag as users write it,
- * so that an error does too; one that the command does not have is a fault, whether it was given or not.
+ * Defines how flags are described (see specs/) and how commands read their values. Code refers to a flag by its
+ * command-line spelling, so error messages do too. Reading a flag that the command does not declare always throws.
  */
 
 import type { AnySchema } from '../model/task/options/schema.ts'
 import { durationOf, jsonOf, numberOf } from './arguments.ts'
 
-/** The candidates for a word: files, directories, or names that a running node knows. */
+/** The kind of value that shell completion offers for an argument. */
 export type Completion = 'file' | 'directory' | 'task' | 'handler' | 'zone'
 
 export interface OptionSpec {
@@ -17,26 +17,26 @@ export interface OptionSpec {
   readonly aliasOf?: Flag
   /** May be given several times. */
   readonly many?: boolean
-  /** With `many`: one value may name several, with commas. */
+  /** With `many`, a single value may also be a comma-separated list. */
   readonly commas?: boolean
-  /** A second one is refused with this advice, where it would look as if both counted. */
+  /** If set, repeating the flag is an error with this advice. Used where a user might expect both values to apply. */
   readonly once?: string
   readonly choices?: readonly string[]
-  /** Other words for the choices: each with its choice. */
+  /** Maps synonyms to entries of `choices`. */
   readonly also?: Readonly<Record<string, string>>
   readonly completion?: Completion
-  /** The option of a task or a node that it stands for: see `Flags.options`. */
+  /** The task or node option that the flag sets. See `Flags.options`. */
   readonly sets?: { readonly path: readonly string[]; readonly schema: AnySchema }
 }
 
-/** The flags as the parser gives them, by their long names in camel case. */
+/** The parsed flag values, keyed by long name in camel case. */
 export type Values = Readonly<Record<string, string | boolean | readonly string[] | undefined>>
 
 export type Flag = `--${string}`
 
 export class Flags {
   readonly #specs: readonly OptionSpec[]
-  /** In the order of the command line. */
+  /** The flags that the user passed, in command-line order. */
   readonly given: ReadonlyMap<Flag, Values[string]>
 
   constructor(specs: readonly OptionSpec[] = [], values: Values = {}) {
@@ -44,7 +44,10 @@ export class Flags {
     this.given = new Map(Object.entries(values).map(([name, value]) => [flagOf(name), value]))
   }
 
-  /** For a flag whose value may be left out: it is true then. A flag and its deprecated alias share one value. */
+  /**
+   * Returns the raw value, which is `true` for a flag passed without one. A flag and its deprecated alias share one
+   * value.
+   */
   value(flag: Flag): Values[string] {
     const spec = this.#specs.find(each => longFlag(each) === flag)
     if (spec === undefined) throw new Error(`the command has no flag ${flag}`)
@@ -57,24 +60,24 @@ export class Flags {
     return this.value(flag) !== undefined
   }
 
-  /** `Choice`: the type of its choices, if it has some. */
+  /** Returns a string flag. `Choice` is the union of its allowed values, if it has any. */
   text<Choice extends string = string>(flag: Flag): NoInfer<Choice> | undefined {
     return this.value(flag) as Choice | undefined
   }
 
-  /** Of a flag that may be given several times. */
+  /** Returns all values of a repeatable flag. */
   list<Choice extends string = string>(flag: Flag): readonly NoInfer<Choice>[] | undefined {
     return this.value(flag) as readonly Choice[] | undefined
   }
 
-  /** The texts of those that are given, by their names without dashes: for a filter. */
+  /** Builds a filter object from those of the flags that were passed, keyed by name without the dashes. */
   texts<Filter>(...flags: readonly `--${keyof Filter & string}`[]): Filter {
     return Object.fromEntries(
       flags.filter(flag => this.has(flag)).map(flag => [flag.slice(2), this.text(flag)]),
     ) as Filter
   }
 
-  /** Undefined if the flag is not given. */
+  /** Parses the flag's value. Returns undefined if the flag was not passed. */
   read<T>(flag: Flag, parse: (text: string, flag: Flag) => T): T | undefined {
     const text = this.text(flag)
     return text === undefined ? undefined : parse(text, flag)
@@ -84,7 +87,7 @@ export class Flags {
     return this.read(flag, text => numberOf(text, flag, least, most))
   }
 
-  /** Milliseconds. */
+  /** Returns the duration in milliseconds. */
   duration(flag: Flag): number | undefined {
     return this.read(flag, durationOf)
   }
@@ -93,7 +96,10 @@ export class Flags {
     return this.read(flag, jsonOf)
   }
 
-  /** The options that the given flags set. A whole number is read within the limits of its schema, a `<duration>` as ms, a `<time>` by `instant`. */
+  /**
+   * Builds an options object from the flags that have `sets`. Integers are checked against their schema's bounds, a
+   * `<duration>` becomes milliseconds, and `parseTime` converts a `<time>`.
+   */
   options<Options>(instant: (flag: Flag) => unknown = flag => this.text(flag)): Options {
     const options: Record<string, unknown> = {}
     for (const spec of this.#specs) {
@@ -115,7 +121,7 @@ export function longFlag({ flags }: Pick<OptionSpec, 'flags'>): Flag {
   return `--${/--([a-z-]+)/.exec(flags)?.[1]}`
 }
 
-/** `--start-within` for `startWithin`. */
+/** Converts an option name to a flag, such as `startWithin` to `--start-within`. */
 export function flagOf(name: string): Flag {
   return `--${name.replace(/[A-Z]/g, letter => `-${letter.toLowerCase()}`)}`
 }

@@ -1,4 +1,4 @@
-/** The node of a command, over its HTTP API. */
+/** Implements `RemoteNode` over a node's HTTP API. */
 
 import { HttpClient } from '../http/client.ts'
 import { PROGRAM } from '../http/contract.ts'

@@ -1,7 +1,7 @@
 /**
- * Instants as people type them, the same in every option that takes one: ISO 8601 and its relatives, a date, a time of day, the name of a
- * day, or a distance from now. A time of day, or a distance without a direction, lies on the side that the option is about: `--since 22:00`
- * was, `--at 22:00` will be.
+ * Parses the times that users type in any flag: ISO 8601 and its variants, a date, a time of day, a day name, or an
+ * offset from now. The flag resolves ambiguous values, so `--since 22:00` is in the past and `--at 22:00` is in the
+ * future.
  */
 
 import { isCarillonError } from '../errors.ts'
@@ -12,10 +12,13 @@ import { wrongUse } from './arguments.ts'
 
 interface InstantReference {
   readonly now: number
-  /** Of what has no zone of its own. */
+  /** The time zone for values that specify none. */
   readonly zone: string
   readonly side: 'past' | 'future'
-  /** The end of a period that begins there: where the latest 23:00 was before, it is the next one. */
+  /**
+   * The start of the period, when parsing its end. A time of day that would precede the start moves to its next
+   * occurrence.
+   */
   readonly since?: number | undefined
 }
 
@@ -24,12 +27,12 @@ const WEEKDAYS = ['sunday', 'monday', 'tuesday', 'wednesday', 'thursday', 'frida
 const DAY = String.raw`(\d{4}-\d{2}-\d{2}|${[...NEAR_DAYS, ...WEEKDAYS].join('|')})(?:$|[ T](?:at )?)`
 const CLOCK = String.raw`(\d{1,2})(?::([0-5]\d)(?::([0-5]\d))?)? ?(am|pm)?`
 const ZONE = String.raw`(?: ?(z|utc|gmt|[+-]\d{2}:?\d{2})| ?([a-z]+/[\w/+-]+))?`
-/** 'yesterday', '22:00', 'tomorrow 9am', '2030-01-31 22:00 Europe/Paris'. */
+/** Matches values such as 'yesterday', '22:00', 'tomorrow 9am' and '2030-01-31 22:00 Europe/Paris'. */
 const NAMED = new RegExp(`^(?:${DAY})?(?:${CLOCK})?${ZONE}$`, 'i')
 const ALLOWED =
   "a time like 2030-01-31T09:00, '2030-01-31 09:00', 22:00 or yesterday, or a relative time like 24h"
 
-/** Epoch ms. */
+/** Parses a time into epoch milliseconds. */
 export function instantOf(text: string, flag: string, reference: InstantReference): number {
   const value = text.trim().replace(/\s+/g, ' ')
   const { now, zone, side } = reference
@@ -39,12 +42,13 @@ export function instantOf(text: string, flag: string, reference: InstantReferenc
   try {
     const named = namedInstant(value, flag, reference)
     if (named !== undefined) return named
-    // A command line has no numbers.
+    // Arguments are always strings, so convert a numeric timestamp first.
     return readInstant(/^\d{9,}$/.test(value) ? Number(value) : value, flag, { tz: zone, now })
   } catch (error) {
     if (!isCarillonError(error)) throw error
     const dayFault = noSuchDay(value)
-    // It says what to write in the place of seconds.
+    // Keep the original message for time zones and timestamps. It explains, for example, that seconds must be given as
+    // milliseconds.
     throw wrongUse(
       /^\d{9,}$/.test(value) || error.field === 'tz'
         ? error.message
@@ -53,7 +57,7 @@ export function instantOf(text: string, flag: string, reference: InstantReferenc
   }
 }
 
-/** The same for the end of a period that includes it: a day means all of it. */
+/** Parses the inclusive end of a period. A date without a time means the end of that day. */
 export function lastInstantOf(text: string, flag: string, reference: InstantReference): number {
   const at = instantOf(text, flag, reference)
   const [, day, hour, , , , offset, tz = reference.zone] = NAMED.exec(text.trim().replace(/\s+/g, ' ')) ?? []
@@ -61,7 +65,10 @@ export function lastInstantOf(text: string, flag: string, reference: InstantRefe
   return offset === undefined ? endOfDay(at, tz) : at + DAY_MS - 1
 }
 
-/** '2030-01-31' of a text that names a whole day; undefined: it names something else. A weekday may be today. */
+/**
+ * Returns a date such as '2030-01-31' if the text names a whole day, and undefined otherwise. A weekday name can mean
+ * today.
+ */
 export function dayOf(text: string, { now, zone }: InstantReference): string | undefined {
   const [, day, hour] = NAMED.exec(text.trim()) ?? []
   if (day === undefined || hour !== undefined || day.length !== text.trim().length) return undefined
@@ -74,17 +81,17 @@ export function dayOf(text: string, { now, zone }: InstantReference): string | u
   return new Date(Date.UTC(year, month - 1, today + days)).toISOString().slice(0, 10)
 }
 
-/** Whether it means another instant in another zone. */
+/** Returns true if the text is a local time, whose meaning depends on the time zone. */
 export function isOfZone(text: string): boolean {
   const [match, day, , minute, , half, offset, zone] = NAMED.exec(text.trim()) ?? []
   if (match === undefined || (day ?? minute ?? half) === undefined) return isLocalTime(text)
   return (offset ?? zone) === undefined
 }
 
-/** Undefined: it is no day, and no time of day. */
+/** Returns undefined if the text is neither a day nor a time of day. */
 function namedInstant(text: string, flag: string, reference: InstantReference): number | undefined {
   const [, day, hour, minute, second = '00', half, offset, tz = reference.zone] = NAMED.exec(text) ?? []
-  // A number alone may be anything.
+  // A bare number is too ambiguous to be read as an hour.
   if (day === undefined && (minute ?? half) === undefined) return undefined
   const hours = hourOf(hour, half)
   if (hours === undefined) return undefined
@@ -109,7 +116,7 @@ function namedInstant(text: string, flag: string, reference: InstantReference): 
   return nearest([ahead - 7, ahead, ahead + 7])
 }
 
-/** Two digits; undefined: no clock shows that. */
+/** Returns the two-digit hour on the 24-hour clock, or undefined if the hour is out of range. */
 function hourOf(text = '0', half: string | undefined): string | undefined {
   const hour = Number(text)
   if (hour > (half === undefined ? 23 : 12)) return undefined
@@ -117,7 +124,7 @@ function hourOf(text = '0', half: string | undefined): string | undefined {
   return String(hours).padStart(2, '0')
 }
 
-/** '2 hours ago', 'in 10m', '+1h', '-1h'; '24h' goes to the side that is meant. */
+/** Parses '2 hours ago', 'in 10m', '+1h' or '-1h' into signed milliseconds. A bare '24h' takes its sign from `side`. */
 function distanceOf(text: string, side: InstantReference['side']): number | undefined {
   const [, before, length = '', after] = /^(in |\+|-)?(.*?)( ago| from now)?$/i.exec(text) ?? []
   if (/^[\d-]+$/.test(length)) return undefined

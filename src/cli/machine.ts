@@ -1,4 +1,4 @@
-/** The real machine for the CLI: this process's streams, clock and environment. */
+/** The production `CliEnvironment`: this process's streams, clock and environment variables. */
 
 import { realpathSync } from 'node:fs'
 import { isProcessAlive } from '../adapters/system/process-identity.ts'
@@ -29,7 +29,7 @@ export function machine(): World {
       world.onBrokenPipe?.()
       return
     }
-    // A full disk of the output must not end a node: it goes on without its report.
+    // A node must survive an unwritable stdout, such as a log file on a full disk. It continues without output.
     if (!isSaid) process.stderr.write(`carillon: Cannot write to stdout: ${error.message}\n`)
     isSaid = true
     if (!isNode) process.exit(EXIT.failed)
@@ -39,17 +39,17 @@ export function machine(): World {
 }
 
 /**
- * The time zone of this machine, in which cron reads a crontab, and in which times are shown. Node takes it from TZ and
- * /etc/localtime, but silently uses UTC for a POSIX rule like CET-1CEST, and has no name for a path. Callers report a
- * doubt.
+ * This machine's time zone, used to read crontabs and display times. Node.js derives the zone from TZ and
+ * /etc/localtime. However, it silently uses UTC for a POSIX rule such as CET-1CEST, and reports no name if TZ is a
+ * path.
  */
 interface MachineZone {
   readonly zone: string
-  /** Why the zone is unknown, and UTC is used instead. */
+  /** The reason why the zone could not be determined, if UTC is used as a fallback. Callers show it as a warning. */
   readonly doubt?: string
 }
 
-/** `tz`: the environment's TZ; `found`: the zone that Intl reports. */
+/** `tz` is the TZ environment variable, and `found` is the zone that Intl reports. */
 export function machineZone(tz: string | undefined, found: string | undefined): MachineZone {
   const isFound = found !== undefined && isZone(found)
   if (tz === undefined)
@@ -64,7 +64,7 @@ export function machineZone(tz: string | undefined, found: string | undefined): 
   return { zone: 'UTC', doubt: `TZ is '${tz.slice(0, 80)}', which is not an IANA time zone` }
 }
 
-/** `/etc/localtime` is a link to `/usr/share/zoneinfo/Europe/Paris`. */
+/** Derives the zone name from a symlink, such as `/etc/localtime` pointing to `/usr/share/zoneinfo/Europe/Paris`. */
 function zoneOfFile(path: string): string | undefined {
   try {
     return /\/zoneinfo[^/]*\/(?:posix\/|right\/)?(.+)$/.exec(realpathSync(path))?.[1]
@@ -83,7 +83,7 @@ function isZone(name: string): boolean {
   }
 }
 
-/** Access to nodes in production. The clients are loaded when they are used: help and previews need no HTTP. */
+/** Connects to real nodes. The clients load lazily, because help and previews do not need them. */
 export const SYSTEM_NODES: Nodes = {
   async connect(address) {
     const { HttpNode } = await import('./http-node.ts')

@@ -1,7 +1,8 @@
 #!/usr/bin/env node
 /**
- * The executable. It checks the version of Node before it imports anything else, as an old one would fail with unclear
- * errors. It ends the process itself once all output is written, as an open connection would keep it.
+ * The `carillon` executable. It checks the Node.js version before any other import, because an old version would fail
+ * with obscure errors. It exits explicitly once the output is flushed, because an open connection would keep the
+ * process alive.
  */
 
 try {
@@ -19,7 +20,7 @@ const exit =
   argv[0] === 'complete'
     ? await (await import('./complete.ts')).runComplete(argv.slice(argv[1] === '--' ? 2 : 1), world)
     : await (await import('./program.ts')).runProgram(argv, world)
-// In a further turn, as an error of the last write is reported after it.
+// Wait one more event-loop turn, because an error from the last write is emitted after its callback.
 process.stdout.write('', () => process.stderr.write('', () => setImmediate(() => process.exit(exit))))
 
 export {}

@@ -1,4 +1,4 @@
-/** The node of a command with `--join`: the mesh itself, through a client in this process, instead of a node's HTTP API. */
+/** Implements `RemoteNode` for `--join`, using an in-process mesh client instead of a node's HTTP API. */
 
 import { AccessKeys } from '../api/access-keys.ts'
 import type { RetryChange } from '../api/contracts/common-calls.ts'
@@ -20,7 +20,10 @@ export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
   readonly #closing = new AbortController()
 
-  /** Rejects as createClient does. With a join token a secret is ignored: the environment may hold it for other commands. */
+  /**
+   * Rejects with the same errors as `createClient()`. With a join token the secret is ignored, because it may be set in
+   * the environment for other commands.
+   */
   static async join({ join, mesh: { secret, ...mesh } }: MeshEntry): Promise<MeshClient> {
     const isToken = join.some(each => each.startsWith(TOKEN_PREFIX))
     if (secret === undefined && !isToken)

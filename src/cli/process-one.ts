@@ -1,13 +1,16 @@
 /**
- * Process 1 of a container gets the orphans of all others, and has to wait for their ends: else each stays in the table of processes, until
- * nothing can be started any more. Node waits only for what it has started itself. So a node that is process 1 gives its place to a shell,
- * which waits for all, passes signals on, and ends as the node does.
+ * PID 1 in a container inherits orphaned processes and must reap them, or zombies eventually fill the process table.
+ * Node.js reaps only its own children. A node that runs as PID 1 therefore replaces itself with a shell, which starts
+ * the node, reaps orphans, forwards signals and exits with the node's exit code.
  */
 
 import { existsSync } from 'node:fs'
 
 const SHELL = '/bin/sh'
-/** `wait` ends at a signal, too. What has ended may be known to the shell no more (127). */
+/**
+ * The script loops because a signal also interrupts `wait`. The last `wait` returns 127 if the shell has already
+ * collected the exit code.
+ */
 const SCRIPT = `"$@" <&0 &
 node=$!
 for signal in HUP INT QUIT TERM USR1 USR2; do trap "kill -$signal $node 2>/dev/null" "$signal"; done
@@ -17,7 +20,10 @@ last=$?
 [ "$last" -eq 127 ] || code=$last
 exit "$code"`
 
-/** Starts this program again as a child of the shell, in place of this one. Returns where that is not possible: without a shell, or with an older Node. */
+/**
+ * Replaces this process with a shell that runs the program as its child. Returns only if there is no shell or no
+ * `process.execve`.
+ */
 export function leaveProcessOne(): void {
   if (process.execve === undefined || !existsSync(SHELL)) return
   const program = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]

@@ -1,6 +1,6 @@
 /**
- * The parser of the command line, made from the list of commands. Every error that ends a command (a wrong flag, a refusal
- * of the node, a fault of Carillon) is reported here in one line, with an exit code.
+ * Builds the command-line parser from the command specs. Every error that ends a command is reported here as one line
+ * with an exit code, whether it is a usage error, a rejection by the node or a bug.
  */
 
 import { Argument, Command, CommanderError, Option } from 'commander'
@@ -28,7 +28,7 @@ const EXAMPLES = [
 
 const PROGRAM_TAIL = helpTail(EXAMPLES, HELP_TEXT + EXIT_TEXT)
 
-/** Runs one command line, without the program's own name; resolves with the exit code. */
+/** Runs a command line, given without the program name. Resolves with the exit code. */
 export async function runProgram(given: readonly string[], world: World): Promise<number> {
   const argv = plainLine(given)
   const context = new CommandContext(world, isJson(argv))
@@ -45,7 +45,7 @@ export async function runProgram(given: readonly string[], world: World): Promis
   } catch (error) {
     if (!(error instanceof CommanderError)) return context.fail(error)
     if (error.exitCode === 0) return EXIT.done
-    // A group without its command makes commander print the group's help.
+    // Commander reports a group without a subcommand as a request for help.
     const what = error.code === 'commander.help' ? 'missing subcommand' : plainMessage(error.message)
     const asked = COMMANDS.map(({ name }) => name).find(name => `${argv.join(' ')} `.startsWith(`${name} `))
     const longer = asked === undefined ? longerFor(argv[0]) : undefined
@@ -64,7 +64,7 @@ export async function runProgram(given: readonly string[], world: World): Promis
   }
 }
 
-/** The help of a command, or of the program for '', at a fixed width: for the reference. */
+/** Returns a command's help at a fixed width, for the CLI reference. The name '' selects the top-level help. */
 export function helpOf(name: string): string {
   let text = ''
   const stream = {
@@ -93,7 +93,7 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
       .helpCommand(false)
       .configureOutput({
         writeOut: text => void world.stdout.write(text),
-        // Commander writes its errors here; the caller reports them, in one line.
+        // Silence Commander's error output, because `runProgram` reports errors itself.
         writeErr: () => undefined,
         outputError: () => undefined,
         getOutHelpWidth: () => (world.stdout.isTTY === true ? (world.stdout.columns ?? WIDTH) : WIDTH),
@@ -132,7 +132,7 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
     }
     for (const option of spec.options) command.addOption(optionOf(option))
     command.action(async (...given: unknown[]) => {
-      // The words, the values, and the command itself.
+      // Commander passes the positional arguments, then the flag values, then the command object.
       const words = given
         .slice(0, -2)
         .flat()
@@ -170,7 +170,7 @@ function optionOf(spec: OptionSpec): Option {
   return option
 }
 
-/** The end of the help, after a blank line. */
+/** Formats the examples and notes at the end of a help page. */
 function helpTail(examples: readonly string[], more = ''): string {
   const list = examples.map(example => `  $ ${example}`).join('\n')
   return `\nExamples:\n${list}${more === '' ? '' : `\n\n${more}`}`
@@ -185,27 +185,27 @@ function capital(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
-/** The commands of two words that begin with this one, with their arguments. */
+/** Lists the subcommands of a group with their arguments, for an error message. */
 function longerFor(first = ''): string | undefined {
   const specs = COMMANDS.filter(({ name }) => name.startsWith(`${first} `))
   const texts = specs.map(({ name, words }) =>
     ['`carillon', name, ...words.map(word => word.name.toUpperCase())].join(' ').concat('`'),
   )
   const [[, one] = [], ...others] = specs.map(({ name }) => name.split(' '))
-  // Written out, more would not fit a line.
+  // Abbreviate a long list so that it fits on one line.
   if (others.length > 5)
     return `${texts[0]}, or replace ${one} with one of: ${others.map(words => words[1]).join(', ')}`
   return texts.length === 0 ? undefined : texts.join(' or ')
 }
 
-/** A pattern without quotes becomes five words, or names of files. */
+/** Suggests quoting, because the shell splits an unquoted cron pattern and expands `*` to file names. */
 function quotesFor(message: string): string {
   return /^too many arguments.* but got (?:[4-9]|\d\d)/.test(message)
     ? ' (quote values that contain spaces or *)'
     : ''
 }
 
-/** "error: unknown option '--x'\n(Did you mean --y?)" as one plain line. */
+/** Flattens a Commander message such as "error: unknown option '--x'\n(Did you mean --y?)" to one line. */
 function plainMessage(message: string): string {
   return message
     .replace(/^error: /, '')
@@ -214,7 +214,7 @@ function plainMessage(message: string): string {
     .replace(/[.]$/, '')
 }
 
-/** Advice for an id that is given by an option: commands have it as a word. */
+/** Returns a hint if the user passed an ID as a flag although the command takes it as a positional argument. */
 function wordFor(message: string, command: string | undefined, argv: readonly string[]): string | undefined {
   const [, flag] =
     /^unknown option '(--(?:task|run|job|id|task-id|run-id|job-id))(?:=.*)?'/.exec(message) ?? []
@@ -225,13 +225,13 @@ function wordFor(message: string, command: string | undefined, argv: readonly st
   return `pass the ID as an argument: carillon ${command} ${/^\w[\w@:.~/-]*$/.test(id) ? id : 'ID'}`
 }
 
-/** The command for a word that is none. */
+/** Returns a hint for an unknown command. */
 function commandFor(message: string): string | undefined {
   const [, word] = /^unknown command '([^']*)'/.exec(message) ?? []
   return word === undefined ? undefined : instead(word, message.includes('(did you mean '))
 }
 
-/** Carillon's flag for a flag that is named like an option of another scheduler. */
+/** Suggests Carillon's equivalent of a flag that comes from another tool. */
 function flagFor(message: string, command: string | undefined): string | undefined {
   const [, name] = /^unknown option '--([\w-]+)/.exec(message) ?? []
   if (name === 'token') return 'use --token-file, or set CARILLON_TOKEN'

@@ -1,4 +1,4 @@
-/** Waits for the end of runs, and formats runs for people. Used by schedule, trigger, retry, show and runs. */
+/** Waits for runs to finish, formats their outcomes and draws progress bars. */
 
 import { printable } from '../lib/text.ts'
 import type { RunView } from '../model/task/views.ts'
@@ -12,7 +12,7 @@ const ONE_WAIT_MS = 20_000
 const EARLY_PAUSE_MS = 50
 const RESULT_LENGTH_MAX = 4000
 
-/** Waits for the end of a task or run, at most `maxMs`, and prints it. */
+/** Waits up to `maxMs` for a task or run to finish, and prints the outcome. */
 export async function waitForEnd(
   context: CommandContext,
   node: RemoteNode,
@@ -27,7 +27,7 @@ export async function waitForEnd(
       await tellEnd(context, run)
       return run.state === 'completed' ? EXIT.done : EXIT.failed
     }
-    // Limits the requests if a node answers too early.
+    // Avoid a busy loop if the node returns from the long poll early.
     await context.world.sleep(EARLY_PAUSE_MS)
     if (context.now >= until) {
       context.warn(
@@ -38,7 +38,7 @@ export async function waitForEnd(
   }
 }
 
-/** `--wait-max`, ms. */
+/** Returns `--wait-max` in milliseconds. */
 export function waitMaxOf(flags: Flags): number {
   return flags.duration('--wait-max') ?? 3_600_000
 }
@@ -63,13 +63,13 @@ function outputOf(run: RunView): string {
   return shortJson(run.result, RESULT_LENGTH_MAX)
 }
 
-/** The output of a failed command, unless it is a single line: that is in the message. */
+/** Returns the output of a failed shell command, unless the error message already contains it. */
 export function printedLines(error: RunView['error'] & object): readonly string[] {
   const lines = linesOf(error)
   return error.message.endsWith(`: ${lines.join('\n').trim()}`) ? [] : lines
 }
 
-/** All that the command of a run printed, as far as it is kept. */
+/** Returns the stored stdout and stderr of a run's shell command. */
 export function printedBy({ error, result }: RunView): readonly string[] {
   return linesOf(error ?? result)
 }
@@ -137,7 +137,7 @@ export class ProgressBar {
     this.#startedAt = context.now
   }
 
-  /** `done`: the number of finished items. */
+  /** `done` is the number of finished items. */
   show(done: number): void {
     const { now, world, json } = this.#context
     const passed = now - this.#startedAt

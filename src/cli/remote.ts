@@ -1,4 +1,7 @@
-/** RemoteNode: the node that a command talks to, over its HTTP API or through the mesh. The clients are loaded only when a node is called. */
+/**
+ * `RemoteNode` is the interface through which commands call a node, either over HTTP or as a mesh client. Both
+ * implementations load lazily.
+ */
 
 import type { ApiAccess } from '../adapters/system/api-files.ts'
 import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.ts'
@@ -29,15 +32,15 @@ export interface RemoteNode
       | 'copyHistory'
       | 'restoreHistory'
     > {
-  /** `isByHand`: they are no lines of a crontab, which defines its tasks as a program does. */
+  /** `isManual` records that a user created the tasks. It is false for tasks that a file such as a crontab defines. */
   scheduleTasks(tasks: readonly object[], isByHand?: boolean): Promise<readonly RemoteAnswer[]>
   /** Only for clients that hold connections. */
   close?(): Promise<void>
 }
 
 /**
- * Schedules the tasks, and returns the answer for each. A node refuses a whole list for one invalid task: then they are sent
- * one by one, so that the others are scheduled and each refusal has its task. A list that is too large for a proxy is sent in halves.
+ * Schedules the tasks and returns a result for each. A node rejects a whole batch if one task is invalid, so such a
+ * batch is resent one task at a time. A batch that is too large for a proxy is split in half.
  */
 export async function scheduleAll(
   node: Pick<RemoteNode, 'scheduleTasks'>,
@@ -60,7 +63,10 @@ export async function scheduleAll(
   return answers
 }
 
-/** Schedules the tasks with at most `size` per call, and yields each task with its answer. `onProgress` is called after each call. */
+/**
+ * Schedules the tasks in batches of at most `size`, and yields each task with its result. `onProgress` is called after
+ * each batch.
+ */
 export async function* scheduleInChunks<T extends { readonly options: object }>(
   node: Pick<RemoteNode, 'scheduleTasks'>,
   tasks: readonly T[],
@@ -74,7 +80,7 @@ export async function* scheduleInChunks<T extends { readonly options: object }>(
   }
 }
 
-/** The message for a single task, without its index '[0]'. */
+/** Removes the '[0]' prefix from the error message for a batch of one task. */
 function withoutIndex(message: string): string {
   return message.replace(/^\[0\]\.?/, '')
 }
@@ -91,13 +97,13 @@ export interface MeshEntry {
   readonly mesh: { readonly name?: string; readonly secret?: string }
 }
 
-/** Access to nodes. */
+/** Locates and connects to nodes. Tests substitute their own implementation. */
 export interface Nodes {
   connect(address: Address): Promise<RemoteNode>
   /** Joins the mesh as a client; the caller closes it. */
   join(entry: MeshEntry): Promise<RemoteNode>
-  /** The API of the data directory; undefined if none was opened. */
+  /** Reads the API address and token from a data directory. Returns undefined if none is recorded. */
   findApi(dataDir: string): Promise<ApiAccess | undefined>
-  /** Whether the process with this pid and start is alive on this machine. */
+  /** Returns true if the process with this PID and start time is alive on this machine. */
   isAlive(pid: number, start: string | undefined): boolean
 }

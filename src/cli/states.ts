@@ -1,4 +1,7 @@
-/** The states of tasks and runs by the words that people have for them: those that lists and the page show, and those of other tools. */
+/**
+ * The values that `--state` accepts: stored states, the derived states that lists display, and synonyms from other
+ * tools.
+ */
 
 import type { TasksFilter } from '../api/contracts/common-calls.ts'
 import { isHiddenAsEnded } from '../model/task/pending.ts'
@@ -14,15 +17,15 @@ const ALIKE = {
   success: 'completed',
   active: 'running',
 }
-/** Of runs that have not ended. */
+/** The states of unfinished runs. */
 const OPEN_STATES: readonly RunState[] = ['running', 'queued', 'retrying', 'waiting']
-/** What `ls` shows of tasks besides their own states. */
+/** The states that `ls` derives from a task's runs. */
 const SHOWN = ['queued', 'retrying', 'failed'] as const
 
 type ShownState = TaskState | (typeof SHOWN)[number]
 export type ShownFilter = Omit<TasksFilter, 'state'> & { readonly state?: ShownState | undefined }
 
-/** For commands that change tasks: only such states as a node has. */
+/** Commands that change tasks accept only stored states, and no derived ones. */
 export const TASK_STATE: OptionSpec = {
   flags: '--state <state>',
   text: 'only tasks in this state',
@@ -41,7 +44,7 @@ export const RUN_STATE: OptionSpec = {
   also: { ...ALIKE, dead: 'failed', pending: 'queued' },
 }
 
-/** Tasks by what `ls` shows of them: `failed` are dead ones, and those that go on, but whose last run has failed. */
+/** Lists tasks by displayed state. `failed` matches dead tasks and active tasks whose last run failed. */
 export async function* tasksShown(
   node: RemoteNode,
   { state, ...filter }: ShownFilter,
@@ -60,7 +63,7 @@ function isShown(task: TaskView, state: ShownState): boolean {
   return task.state === 'dead' || task.lastRun?.state === 'failed'
 }
 
-/** What a task does now says more than that it has a next instant. */
+/** Returns the state to display. The state of an unfinished run is more informative than `scheduled`. */
 export function stateOf({ state, open }: TaskView): string {
   if (state !== 'scheduled' && state !== 'running') return state
   for (const each of ['running', 'retrying', 'queued']) if (open.some(run => run.state === each)) return each

@@ -1,7 +1,6 @@
 /**
- * Tables for people: columns are as wide as their cells, and together no wider than the terminal. Columns are cut in the
- * order of `yields`, the highest first, down to their least width. Without a terminal nothing is cut, so that scripts get
- * whole ids.
+ * Renders text tables that fit the terminal. If a table is too wide, its columns are truncated in descending order of
+ * `yields`. Without a terminal nothing is truncated, so that scripts get complete IDs.
  */
 
 import stringWidth from 'string-width'
@@ -10,16 +9,19 @@ import { printable } from '../lib/text.ts'
 interface Column {
   readonly title: string
   readonly right?: boolean
-  /** The order of cutting: higher values are cut earlier. Default: 0, last. */
+  /** Truncation priority. Columns with higher values are truncated first. Defaults to 0. */
   readonly yields?: number
-  /** The least width after cutting. Default: 8. */
+  /** The minimum width after truncation. Defaults to 8. */
   readonly least?: number
 }
 
 const GAP = 2
 const LEAST = 8
 
-/** The lines of the table, titles first. Cells are made printable; `paint` may colour a cell after it is cut and padded. */
+/**
+ * Returns the header and the rows, with control characters made printable. `paint` can colour a cell after it is
+ * truncated and padded.
+ */
 export function tableLines(
   columns: readonly Column[],
   rows: readonly (readonly string[])[],
@@ -43,7 +45,7 @@ export function tableLines(
   })
 }
 
-/** The width of each column: its natural one if there is room, otherwise cut; 0 leaves the column out. */
+/** Returns each column's width, reduced as needed to fit. A width of 0 hides the column. */
 function fitted(columns: readonly Column[], natural: readonly number[], width: number | undefined): number[] {
   const widths = [...natural]
   if (width === undefined) return widths
@@ -59,7 +61,7 @@ function fitted(columns: readonly Column[], natural: readonly number[], width: n
     if (over <= 0) return widths
     widths[i] = Math.max(Math.min(least, widths[i] as number), (widths[i] as number) - over)
   }
-  // Still too wide: columns that yield are left out, and finally the others are cut to the terminal.
+  // The table is still too wide. Hide the columns that have `yields`, and then shrink the rest below their minimum.
   for (const { i, yields } of order) {
     if (total() <= width) return widths
     if (yields > 0) widths[i] = 0
@@ -75,14 +77,14 @@ function fitted(columns: readonly Column[], natural: readonly number[], width: n
 const PLAIN = /^[\x20-\x7e]*$/
 
 /**
- * The columns of a printable text on a terminal. Texts are measured and cut by graphemes: an emoji of five code points
- * is two columns wide, and can't be split.
+ * Returns the display width in terminal columns. Text is measured by grapheme, so an emoji of five code points is two
+ * columns wide.
  */
 export function widthOf(text: string): number {
   return PLAIN.test(text) ? text.length : stringWidth(text)
 }
 
-/** At most `width` columns, with an ellipsis if it was cut. */
+/** Shortens the text to at most `width` columns, ending with an ellipsis. */
 export function cut(text: string, width: number): string {
   if (widthOf(text) <= width) return text
   if (width <= 1) return width === 1 ? '…' : ''
@@ -98,7 +100,7 @@ export function cut(text: string, width: number): string {
   return `${taken}…`
 }
 
-/** With blanks up to `width` columns. */
+/** Pads the text with spaces to `width` columns. */
 export function pad(text: string, width: number, right = false): string {
   const blanks = ' '.repeat(Math.max(0, width - widthOf(text)))
   return right ? blanks + text : text + blanks

@@ -1,14 +1,14 @@
-/** For commands that compare the tasks of a file with those of a node before they change any. */
+/** Helpers for commands that compare the tasks in a file with a node's tasks before changing them. */
 
 import { idOfKey } from '../model/task/derived-ids.ts'
 import type { defineTask } from '../model/task/options/validate.ts'
 
-/** To define a task without a node, and so without its profile. */
+/** The defaults for defining a task without a node, and therefore without a profile. */
 export function bareDefaults(now: number, id = ''): Parameters<typeof defineTask>[1] {
   return { policy: {}, policyText: '', mintId: () => id, idOfKey, now: () => now }
 }
 
-/** The value as a node gives it back: as JSON has it. */
+/** Round-trips a value through JSON, so that it can be compared with a value from a node. */
 export function plain(value: unknown): unknown {
   return value === undefined ? undefined : JSON.parse(JSON.stringify(value))
 }

@@ -1,6 +1,6 @@
 /**
- * Shows instants, durations, schedules and sizes to people: relative for upcoming times, absolute in this machine's zone for
- * comparison. Programs get epoch milliseconds (--json).
+ * Formats times, durations, schedules and sizes for display. Times are shown relative to now or in this machine's time
+ * zone. `--json` output uses epoch milliseconds instead.
  */
 
 import { jitterText } from '../model/task/schedule/auto-jitter.ts'
@@ -13,7 +13,7 @@ import type { RunView, TaskView } from '../model/task/views.ts'
 import { isWhen, whenText } from '../model/task/when.ts'
 import type { RemoteNode } from './remote.ts'
 
-/** '3h 12m', '1.9s', '250ms': the two largest units, and tenths of the first ten seconds. */
+/** Formats a duration with its two largest units, such as '3h 12m'. Short durations look like '1.9s' or '250ms'. */
 export function lengthText(ms: number): string {
   const exact = Math.round(Math.abs(ms))
   if (exact < 1000) return `${exact}ms`
@@ -31,7 +31,7 @@ export function lengthText(ms: number): string {
   return parts.join(' ')
 }
 
-/** 'in 3h 12m', '5s ago', 'now'. */
+/** Formats a time relative to now, such as 'in 3h 12m', '5s ago' or 'now'. */
 export function relativeText(at: number, now: number): string {
   const ms = at - now
   if (Math.abs(ms) < 1000) return 'now'
@@ -39,30 +39,30 @@ export function relativeText(at: number, now: number): string {
   return ms > 0 ? `in ${length}` : `${length} ago`
 }
 
-/** '2026-11-28 09:00:00', the wall clock of the zone. */
+/** Formats the wall-clock time in the zone, such as '2026-11-28 09:00:00'. */
 export function wallText(at: number, zone: string): string {
   if (!Number.isFinite(at)) return '-'
   const { year, month, day, hour, minute, second } = localFields(zone, Math.floor(at))
   return `${pad(year, 4)}-${pad(month)}-${pad(day)} ${pad(hour)}:${pad(minute)}:${pad(second)}`
 }
 
-/** '09:00:00' on the day of the other instant, else '2026-11-28 09:00:00'. */
+/** Formats the wall-clock time, omitting the date if `other` is on the same day. */
 export function timeText(at: number, other: number, zone: string): string {
   const text = wallText(at, zone)
   return text.slice(0, 10) === wallText(other, zone).slice(0, 10) ? text.slice(11) : text
 }
 
-/** '2026-11-28T08:00:00Z', with milliseconds only if they are not zero. */
+/** Formats a time like '2026-11-28T08:00:00Z'. Milliseconds appear only if they are not zero. */
 export function utcText(at: number): string {
   return new Date(at).toISOString().replace('.000Z', 'Z')
 }
 
-/** 'in 3h 12m (2026-11-28 09:00:00)'. */
+/** Formats a time in both relative and absolute form, such as 'in 3h 12m (2026-11-28 09:00:00)'. */
 export function instantText(at: number | null, now: number, zone: string): string {
   return at === null ? '-' : `${relativeText(at, now)} (${wallText(at, zone)})`
 }
 
-/** A schedule in its user's notation. */
+/** Formats a schedule in the notation in which it was defined. */
 export function scheduleText(schedule: Schedule, zone: string): string {
   if (isWhen(schedule)) return whenText(schedule.when.all)
   if (schedule.kind === 'at') return `once at ${wallText(schedule.at, zone)}`
@@ -74,12 +74,12 @@ export function scheduleText(schedule: Schedule, zone: string): string {
   return `${base}${tz}${jitterText(schedule)}${exceptionsText(schedule)}`
 }
 
-/** Nodes write instants in UTC: here all times are those of the zone. */
+/** Converts the UTC timestamps in a node's message to the given time zone. */
 export function withWallTimes(text: string, zone: string): string {
   return text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z/g, at => wallText(Date.parse(at), zone))
 }
 
-/** '1.2 GiB'. */
+/** Formats a size, such as '1.2 GiB'. */
 export function bytesText(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
   let value = bytes
@@ -95,22 +95,25 @@ function pad(value: number, digits = 2): string {
   return String(value).padStart(digits, '0')
 }
 
-/** Each is a call. */
+/** Limits the command lookups, because each one is a request. */
 const TASKS_MAX = 50
 
-/** The command of a task whose handler is a shell, as the tables show it; '' for any other. */
+/** Returns a task's shell command, or '' if the task has another handler. */
 export function commandOfTask({ name, payload }: Pick<TaskView, 'name' | 'payload'>): string {
   return name === 'command' ? commandOf(payload) : ''
 }
 
-/** The commands of the tasks of these runs, by id. A run does not say it; of a task that is gone, and of too many, it is not known. */
+/**
+ * Fetches the shell command of each run's task, keyed by task ID. Deleted tasks and tasks beyond the lookup limit are
+ * omitted.
+ */
 export async function commandsOf(
   node: Pick<RemoteNode, 'task'>,
   runs: readonly RunView[],
 ): Promise<ReadonlyMap<string, string>> {
   const ids = new Set(runs.filter(({ name }) => name === 'command').map(({ task }) => task))
   const found = [...ids].slice(0, TASKS_MAX).map(async id => {
-    // The list is of use without it.
+    // Ignore a failed lookup, because the list is useful without the command.
     const task = await node.task(id).catch(() => null)
     return [id, commandOf(task?.payload)] as const
   })

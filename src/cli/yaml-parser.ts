@@ -28,7 +28,10 @@ export interface YamlProblem {
 }
 
 export interface YamlWarning extends YamlProblem {
-  /** `spelling`: a number such as 1.10 or +5, which is only wrong if a string was meant. `comment`: a `#` may have cut a value short. */
+  /**
+   * `spelling` is a number such as 1.10 or +5, which is wrong only if a string was meant. `comment` means that a `#`
+   * may have truncated a value.
+   */
   readonly kind: 'duplicate' | 'number' | 'spelling' | 'comment' | 'placeholder' | 'syntax'
   /** The keys and indices that lead to the value, after aliases are expanded. */
   readonly path: ReadonlyArray<string | number>

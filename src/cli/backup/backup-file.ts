@@ -1,8 +1,10 @@
 /**
- * The file of a backup: a JSON object on each line. The first says what the file is, the last has the SHA-256 of all bytes before it.
+ * Reads and writes backup files. Each line is a JSON object. The first line identifies the format, and the last line
+ * holds a summary and a SHA-256 checksum.
  *
- * The rule: a backup that was cut short never passes for a whole one. It is written under another name, and renamed once it is synced, so it
- * replaces no earlier one either. Whatever else cuts or changes it, as a pipe or a copy may, is found by the last line.
+ * Invariant: a truncated backup is never mistaken for a complete one. The file is written under a temporary name and
+ * renamed after fsync, so a failed backup cannot replace an earlier one. The checksum detects later damage, for example
+ * by a pipe or a copy.
  */
 
 import { createHash, randomBytes } from 'node:crypto'
@@ -17,15 +19,20 @@ import { CliError, EXIT, wrongUse } from '../arguments.ts'
 import type { CalendarLine } from '../commands/schedule.ts'
 import { type CommandContext, unreadable } from '../context.ts'
 
-/** A task as `carillon export` prints it, and what a restore has to know of it without reading its record. */
+/**
+ * A task in the format of `carillon export`, plus the metadata that lets a restore plan without decoding the record.
+ */
 export interface TaskLine {
   readonly task: ExportedTask & { readonly id: string }
   readonly state: TaskState
   /** The task restarts a failed child, which must be restored first. */
   readonly isRestart?: true | undefined
-  /** Of a task that runs once: the instant of its run. */
+  /** The scheduled time of a one-shot task. */
   readonly instant?: number | undefined
-  /** What starts by itself, and from when on. `until`: later its misfire policy passes it over. */
+  /**
+   * The runs that would start automatically after a restore, each from time `at`. After `until`, the misfire policy
+   * skips the run.
+   */
   readonly starts: ReadonlyArray<{
     readonly why: 'running' | 'due' | 'retry' | 'wakes' | 'instant'
     readonly at: number
@@ -35,18 +42,18 @@ export interface TaskLine {
 
 export type BackupLine =
   | CalendarLine
-  /** A large result of a step of the task `of`. */
+  /** A chunk of a large step result that belongs to the task `of`. */
   | { readonly piece: ExportedTask; readonly of: string }
   | TaskLine
   /** Pending messages for the task `of`. These lines follow all tasks. Earlier versions ignore them. */
   | { readonly inbox: Inbox; readonly of: string }
   | { readonly history: CopiedRuns }
 
-/** Of the last line. */
+/** The content of a backup's last line. */
 export interface BackupSummary {
-  /** Before the first task was read, by the clock of the node. Missing from early backups. */
+  /** The node's time before the first task was read. Missing from backups of earlier versions. */
   readonly began?: number
-  /** When the last task had been read, epoch ms. */
+  /** The time at which the last task was read, in epoch milliseconds. */
   readonly at: number
   readonly tasks: number
   readonly calendars: number
@@ -55,20 +62,22 @@ export interface BackupSummary {
   readonly torn: readonly string[]
   /** Handlers whose follow-up chains may be missing or doubled. Only earlier versions list any. */
   readonly chains?: readonly string[]
-  /** False: a node was too old to take a snapshot. Missing from backups of earlier versions. */
+  /** False if a node's version did not support snapshots. Missing from backups of earlier versions. */
   readonly isConsistent?: boolean
   /** Handlers of follow-ups that were sent but not acknowledged, and so may be in the backup although they have run. */
   readonly inDoubt?: readonly string[]
-  /** The nodes that were up may not have known all that was acknowledged. */
+  /** True if the reachable nodes may have been missing acknowledged writes. */
   readonly isUnsure?: boolean
-  /** The names of what is not in a backup. */
+  /**
+   * The names of the alerts and access keys. A backup omits their definitions, so a restore warns about missing ones.
+   */
   readonly alerts: readonly string[]
   readonly keys: readonly string[]
 }
 
 export interface Backup {
   readonly summary: BackupSummary
-  /** From the first on, each time it is called. */
+  /** Each call reads the backup again from the first line. */
   lines(): AsyncIterable<BackupLine>
 }
 
@@ -78,7 +87,7 @@ const END = '{"end":'
 const LINE_END = 10
 const CHUNK_BYTES = 1024 * 1024
 
-/** `fill` gives each line to `add`. If it rejects, the file is as it was. */
+/** Writes the lines that `fill` passes to `add`. If `fill` rejects, an existing file stays unchanged. */
 export async function writeBackup(
   context: CommandContext,
   path: string,
@@ -134,7 +143,10 @@ async function intoFile<T>(
   }
 }
 
-/** Reads all of it, and rejects unless it is whole. The file stays open, so a newer backup under its name changes nothing. */
+/**
+ * Opens a backup and verifies its checksum. The file stays open, so replacing it at the same path does not affect the
+ * restore.
+ */
 export async function openBackup(context: CommandContext, path: string): Promise<Backup> {
   const chunks = await sourceOf(context, path)
   const name = path === '-' ? 'The backup on stdin' : `The backup ${path}`
@@ -216,7 +228,7 @@ async function* chunksOf(file: FileHandle, failed: (error: unknown) => never): A
   }
 }
 
-/** With their ends. Node's readline would also end a line at U+2028, which JSON leaves as it is. */
+/** Yields lines including their terminators. Node's readline would also split at U+2028, which JSON does not escape. */
 async function* linesOf(chunks: Chunks): AsyncGenerator<Buffer> {
   let parts: Buffer[] = []
   for await (const chunk of chunks) {

@@ -1,6 +1,6 @@
 /**
- * `carillon backup`: writes all tasks as of one consistent cut (engine/requests/backup-cut.ts), with calendars and run history. Ended tasks that are
- * still retained are included.
+ * `carillon backup`: writes a consistent snapshot of all tasks (engine/requests/backup-cut.ts), plus calendars and run
+ * history. Finished tasks are included while they are retained.
  */
 
 import { placeFrom } from '../../engine/store/history/past-run.ts'
@@ -19,11 +19,14 @@ import { linesOfCut, linesOfListing } from './task-lines.ts'
 
 type Add = (line: BackupLine) => Promise<void>
 
-/** Of one line of past runs, in characters: a restore sends it as one request. */
+/** The target length of a run history line, in characters. A restore sends each line as one request. */
 const LINE_LENGTH = 1_000_000
 const SUCCESSES_AT_ONCE = 2000
 const NAMED_MAX = 5
-/** Attempts at a backup. A node that fails or restarts loses its snapshot. */
+/**
+ * The maximum number of backup attempts. A retry is needed when a node fails or restarts, because it loses its
+ * snapshot.
+ */
 const ATTEMPTS = 4
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
@@ -61,7 +64,10 @@ async function writeWithRetries(
   }
 }
 
-/** Undefined: a node is too old to take a snapshot. The called node then lacks the route, or reports such a member. */
+/**
+ * Returns undefined if a node's version does not support snapshots. The called node then lacks the route (NOT_FOUND) or
+ * reports an older member (CONFLICT).
+ */
 async function openCut(node: RemoteNode): Promise<BackupCut | undefined> {
   try {
     return await node.openBackup()
@@ -144,7 +150,10 @@ function mayLack({ mesh }: StatusView): boolean {
   return (mesh?.ranges.belowQuorum ?? 0) + (mesh?.ranges.unsure ?? 0) > 0
 }
 
-/** Returns the number of runs. Runs that ended after the cut are left out, because the backup has them as still to be run. */
+/**
+ * Adds the run history and returns the number of runs. Runs that finished after the snapshot are omitted, because the
+ * backup still lists them as pending.
+ */
 async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined): Promise<number> {
   const cutAt = new Map(cut?.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
   const isBeforeCut = ([, place]: CopiedRuns['runs'][number]): boolean => {
@@ -157,7 +166,7 @@ async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined
   for await (const page of pages(after => node.copyHistory(after))) {
     const { starts, counts, successes = [] } = page
     const runs = page.runs.filter(isBeforeCut)
-    // All ranges of an hour stay together: a mesh with fewer ranges adds them up.
+    // Keep all ranges of an hour on one line, so that a mesh with fewer ranges can sum their counts.
     for (const hour of Map.groupBy(counts, ([hour]) => hour).values()) await addPart({ counts: hour })
     for (let from = 0; from < successes.length; from += SUCCESSES_AT_ONCE)
       await addPart({ successes: successes.slice(from, from + SUCCESSES_AT_ONCE) })
@@ -173,7 +182,7 @@ async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined
   return count
 }
 
-/** A key that may only read can make a backup, too. */
+/** Returns no names if listing is forbidden, so that a read-only access key can still make a backup. */
 export async function namesOf(listed: Promise<ReadonlyArray<{ readonly name: string }>>): Promise<string[]> {
   try {
     return (await listed).map(({ name }) => name)

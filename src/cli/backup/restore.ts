@@ -1,8 +1,11 @@
 /**
- * `carillon restore`: checks a backup, says what would run at once, and imports it (api/scheduling/imports.ts).
+ * `carillon restore`: verifies a backup, lists the tasks that would run immediately, and imports the backup
+ * (api/scheduling/imports.ts).
  *
- * Two rules beyond those of an import. A task that is there stays as it is, where an import would replace it, or retry it if it is dead: so a
- * restore can be repeated. And nothing runs before all tasks are there, or a child task could end before its parent has come.
+ * A restore adds two rules to those of an import:
+ * - Existing tasks stay unchanged, so a restore can be repeated. An import would replace them, or retry them if they
+ *   are dead.
+ * - Nothing runs until all tasks are restored. Otherwise a child task could finish before its parent exists.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -27,16 +30,16 @@ import { restoreHistory } from './restore-history.ts'
 
 interface Plan {
   readonly calendars: readonly CalendarLine[]
-  /** Ids of tasks that are left out: they are there, or have run here since the backup. */
+  /** The IDs of tasks to skip, because they already exist or have run here since the backup. */
   readonly known: ReadonlySet<string>
-  /** Those of them that were paused, and are to run here: a program has scheduled them anew, or somebody has resumed them. */
+  /** The skipped tasks that are paused in the backup but active here, because they were rescheduled or resumed. */
   readonly unpaused: readonly string[]
   /** Pending messages, each with the id of its task. */
   readonly inboxes: ReadonlyArray<{ readonly inbox: Inbox; readonly of: string }>
   readonly hasHistory: boolean
-  /** Of the others. */
+  /** The number of tasks to restore, by state. */
   readonly states: Partial<Record<TaskState, number>>
-  /** The longest overdue first. */
+  /** The tasks that would run immediately, most overdue first. */
   readonly atOnce: ReadonlyArray<{ readonly id: string; readonly name: string } & TaskLine['starts'][number]>
 }
 
@@ -50,7 +53,7 @@ const WHY: Readonly<Record<TaskLine['starts'][number]['why'], string>> = {
 const SHOWN_MAX = 20
 const CHUNK = 500
 const CHUNK_LENGTH = 2_000_000
-/** The mesh stays frozen for so long after a restore that has failed or was killed. */
+/** The duration of each freeze. The mesh stays frozen for up to this long if the restore fails or is killed. */
 const FREEZE_MS = 120_000
 const FREEZE_AGAIN_MS = 20_000
 const SUBSCRIBE_MS = 10_000
@@ -118,7 +121,7 @@ function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
 async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
   const there = new Map<string, TaskState>()
   for await (const { id, state } of node.tasks({ whole: true })) there.set(id, state)
-  // After the tasks, so that one which ends meanwhile is among either.
+  // Read the runs after the tasks, so that a task that finishes in between appears in at least one list.
   const ran = new Set<string>()
   const since = Math.floor(summary.began ?? summary.at)
   for await (const { task, scheduledAt } of node.runs({ since, state: 'completed' }))
@@ -168,7 +171,7 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
   }
 }
 
-/** `awaited`: the number of tasks in the task's `when`. */
+/** Returns true if the pending messages would wake the task. `awaited` is the number of its `when` dependencies. */
 function wakes({ notices = [], when }: Inbox, awaited: number | undefined): boolean {
   return (
     notices.some(({ kind }) => kind !== 'sweep') ||
@@ -202,7 +205,7 @@ async function tellPlan(context: CommandContext, { summary }: Backup, plan: Plan
   )
 }
 
-/** Returns those that the node has refused. */
+/** Returns the tasks that the node rejected. */
 async function restoreTasks(
   context: CommandContext,
   node: RemoteNode,
@@ -290,7 +293,7 @@ async function untilSubscribed(context: CommandContext, node: RemoteNode, id: st
   }
 }
 
-/** A freeze of the user's is neither made longer nor ended. */
+/** Keeps the mesh frozen during the restore. A freeze that the user started is neither extended nor ended. */
 async function holdStill(
   context: CommandContext,
   node: RemoteNode,
@@ -302,7 +305,7 @@ async function holdStill(
       if (context.now - lookedAt < FREEZE_AGAIN_MS) return
       lookedAt = context.now
       const { freeze } = await node.frozen()
-      // One with this reason may be left of an earlier restore.
+      // A freeze with the restore's own reason may be left over from an earlier restore, so it can be replaced.
       if (freeze !== null && freeze.why !== FREEZE_WHY) return
       if (freeze !== null && own !== undefined && freeze.until !== own) return
       own = (await node.freeze({ for: FREEZE_MS, why: FREEZE_WHY, wait: false })).until

@@ -10,7 +10,7 @@ import { withPieces } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { BackupLine, TaskLine } from './backup-file.ts'
 
-/** Keeps a line of last runs, which a restore sends as one request, small. */
+/** A restore sends each line of last runs as one request, so the lines must stay small. */
 const LAST_RUNS_PER_LINE = 10
 
 export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenerator<BackupLine> {
@@ -48,7 +48,7 @@ export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenera
   for (const task of waiting) yield* collectedBy(task, byTask.get(task.view.id) ?? [])
 }
 
-/** For nodes that are too old to take a snapshot. Each task is read at a different time. */
+/** The fallback for nodes that do not support snapshots. Each task is read at a different time. */
 export async function* linesOfListing(node: RemoteNode): AsyncGenerator<BackupLine> {
   for await (const view of node.tasks({ whole: true }))
     if (!isNotice(view)) yield* linesOfTask(node, { view })

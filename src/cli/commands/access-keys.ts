@@ -1,4 +1,4 @@
-/** `carillon keys`: access keys to the HTTP APIs of the mesh. */
+/** `carillon keys`: manages the access keys for the mesh's HTTP API. */
 
 import type { Role } from '../../api/contracts/access.ts'
 import { EXIT } from '../arguments.ts'
@@ -7,7 +7,7 @@ import { findNode } from '../find-node.ts'
 import { tableLines } from '../table.ts'
 import { instantText } from '../texts.ts'
 
-/** Prints the key alone on a line, for `$(...)`. */
+/** Prints only the key, so that a script can capture it with `$(...)`. */
 export async function add(context: CommandContext, [name = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const { flags } = context

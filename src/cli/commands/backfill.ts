@@ -1,4 +1,4 @@
-/** `carillon backfill`: runs the instants of a past range, and tells how each stands. */
+/** `carillon backfill`: runs a task's occurrences in a past period and reports the state of each. */
 
 import { printable } from '../../lib/text.ts'
 import { SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
@@ -14,7 +14,7 @@ import { warnIfFrozen } from './freeze.ts'
 
 type Instants = BackfillView['instants']
 
-/** Of a longer list the first and the last ones are shown. */
+/** The maximum number of lines to print. A longer list is shortened in the middle. */
 const SHOWN_MAX = 40
 const ONE_WAIT_MS = 20_000
 const EARLY_PAUSE_MS = 50
@@ -96,7 +96,7 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
   for (const hint of hints) await context.tell(context.paint('dim', context.aimed(hint)))
 }
 
-/** Tells of each end, oldest first. */
+/** Waits for the runs, oldest first, and prints the outcome of each. */
 async function waitForAll(
   context: CommandContext,
   node: RemoteNode,

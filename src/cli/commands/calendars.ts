@@ -1,4 +1,4 @@
-/** `carillon skip` and `carillon calendar`: the exceptions to schedules. */
+/** `carillon skip` and `carillon calendar`: manage exceptions to schedules. */
 
 import { isCarillonError } from '../../errors.ts'
 import { nearest } from '../../lib/nearest.ts'
@@ -15,7 +15,7 @@ import { dayOf, instantOf } from '../instants.ts'
 import { tableLines } from '../table.ts'
 import { relativeText, wallText, withWallTimes } from '../texts.ts'
 
-/** Instants and dates that an answer names. */
+/** The maximum number of occurrences or dates that the output lists individually. */
 const NAMED_MAX = 3
 const URL_START = /^\w+:\/\//
 
@@ -61,7 +61,7 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   return EXIT.done
 }
 
-/** Days stay texts, as the node skips all that they have. */
+/** Parses what to skip. A day or range of days stays a string, which makes the node skip every occurrence in it. */
 function skippedOf(text: string, place: Parameters<typeof dayOf>[1]): string | number {
   const days = text.split(/ ?\.\. ?| to /).map(each => dayOf(each, place))
   return days.length <= 2 && !days.includes(undefined)
@@ -135,9 +135,12 @@ export async function setCalendar(
   return EXIT.done
 }
 
-/** Only titles have letters beyond ASCII: a file of Windows, or one whose lines are folded within a letter, says the same days. */
+/**
+ * Decodes a calendar file, tolerating Windows-1252 and lines folded inside a UTF-8 character. Only titles contain
+ * non-ASCII characters, so a wrong guess cannot change the dates.
+ */
 function textOfCalendar(bytes: Uint8Array, what: string): string {
-  // So Google exports a calendar, and Excel saves a sheet.
+  // Google Calendar exports and Excel spreadsheets are zip archives.
   if (Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'PK\x03\x04')
     throw wrongUse(
       `Cannot read ${what}: it is a zip archive. Extract the .ics file, or save the spreadsheet as CSV.`,
@@ -175,7 +178,7 @@ function contentText({ dates, hours }: CalendarView): string {
   return [...(dates.length === 0 ? [] : [`${counted(dates.length, 'date')}${range}`]), ...hours].join(', ')
 }
 
-/** In any zone. */
+/** Returns the dates that may still be current or upcoming in some time zone. */
 function comingOf({ dates }: CalendarView, now: number): string[] {
   return dates.filter(date => spanOf(date).to > now - DAY_MS / 2)
 }

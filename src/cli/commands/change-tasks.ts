@@ -15,7 +15,7 @@ import { freezeOf, warnIfFrozen } from './freeze.ts'
 import { taskOf } from './show.ts'
 import { awaitedMessages } from './steps.ts'
 
-/** So many calls are under way at a time. */
+/** The maximum number of requests in flight. */
 const CALLS_MAX = 32
 
 interface Done {
@@ -25,7 +25,10 @@ interface Done {
   readonly exit?: number
 }
 
-/** Applies `act` to each id, and tells of them in their order; continues after a refusal, and fails at the end. */
+/**
+ * Applies `act` to each ID and prints the results in order. A rejected request does not stop the others, but makes the
+ * exit code non-zero.
+ */
 async function each(
   context: CommandContext,
   ids: readonly string[],
@@ -52,7 +55,7 @@ interface Answer<T> {
   readonly error?: unknown
 }
 
-/** Several calls at a time, but one after the other for the same id. The answers come in the order of the ids. */
+/** Calls `act` concurrently for different IDs and sequentially for a repeated ID. Yields the results in input order. */
 async function* together<T>(
   ids: Iterable<string> | AsyncIterable<string>,
   act: (id: string) => Promise<T>,
@@ -85,7 +88,7 @@ interface Change {
   readonly one: (node: RemoteNode, id: string) => Promise<Done>
 }
 
-/** Changes the tasks with these ids, or all that the filters name. */
+/** Changes the tasks with the given IDs or, with `--all`, every task that matches the filters. */
 async function change(
   context: CommandContext,
   ids: readonly string[],
@@ -103,7 +106,7 @@ async function change(
     if (error !== undefined) {
       const fault = faultOf(error)
       if (fault.exit === EXIT.unreachable) throw error
-      // It has ended since it was listed.
+      // The task finished after it was listed.
       if (fault.code === 'NOT_FOUND') continue
       refused++
       context.warn(`carillon: Task ${id} was not ${did}: ${fault.message}`)
@@ -121,9 +124,10 @@ async function change(
 
 async function* idsOf(node: RemoteNode, filter: TasksFilter): AsyncGenerator<string> {
   for await (const { id, state, tenant } of node.tasks(filter)) {
-    // A node of an earlier version passes over the tenant.
+    // Nodes of earlier versions ignore the tenant filter.
     if (filter.tenant !== undefined && tenant !== filter.tenant) continue
-    // A recurring task with a run under way is listed as running, too, and all of it would be changed.
+    // The `running` filter also lists recurring tasks with a run in flight. Compare the task's own state, because the
+    // change would affect the whole task.
     if (filter.state === undefined ? !TASK_ENDS.includes(state) : state === filter.state) yield id
   }
 }
@@ -298,14 +302,15 @@ async function runNow(
   return Math.max(exit, ...ends)
 }
 
-/** Gives a run the message that its handler waits for. */
+/** `carillon send`: delivers a message to a workflow run. */
 export async function send(
   context: CommandContext,
   [id = '', name = '', json]: readonly string[],
 ): Promise<number> {
   const value = json === undefined ? undefined : jsonOf(json, 'value')
   const node = await findNode(context)
-  // Once it has the message it may wait for the next one. The message is sent also if this is not known.
+  // Read the task first, because after delivery the run may already wait for another message. A failed read does not
+  // prevent the send.
   const task = await node.task(taskOf(id)).catch(() => null)
   const run = await node.send(id, name, value)
   if (context.json) await context.data({ id, run })

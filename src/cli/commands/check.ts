@@ -1,4 +1,7 @@
-/** `carillon check`: what would become of the open runs with the handlers of a file. They are tried in a process of their own (check-host.ts). */
+/**
+ * `carillon check`: tests whether unfinished runs can be replayed with new handler code. The handlers run in a child
+ * process (check-host.ts).
+ */
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { extname } from 'node:path'
@@ -14,7 +17,10 @@ import { findNode } from '../find-node.ts'
 import { withPieces } from './export.ts'
 import { tasksOf } from './schedule.ts'
 
-/** Tasks that are tried at once, and their length: each held run takes a second. */
+/**
+ * The task count and size limits of a batch. A batch is checked concurrently, because each replay mismatch takes a
+ * second to detect.
+ */
 const BATCH_TASKS = 1000
 const BATCH_LENGTH = 32 * 1024 * 1024
 
@@ -100,7 +106,7 @@ async function linesOfFile(context: CommandContext, path: string): Promise<reado
   return lines
 }
 
-/** In an export the pieces of a task stand before it. */
+/** Groups tasks and their result chunks into batches. In an export, the chunks precede their task. */
 async function* batchesOf(
   lines: AsyncIterable<ExportedTask> | Iterable<ExportedTask>,
   only: string | undefined,

@@ -1,12 +1,11 @@
 /**
- * `carillon completion`: the completion scripts of the shells. Each asks `carillon complete -- <words>` (complete.ts) for
- * the candidates, so they stay the same when the CLI changes.
+ * `carillon completion`: prints a shell's completion script. The scripts get their candidates from `carillon complete
+ * -- <words>` (complete.ts), so they need no update when the CLI changes.
  */
 
 import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 
-/** `carillon completion <shell>`. */
 export async function completion(context: CommandContext, [shell = '']: readonly string[]): Promise<number> {
   await context.say((SCRIPTS[shell as keyof typeof SCRIPTS] ?? '').trimEnd())
   return EXIT.done

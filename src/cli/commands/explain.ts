@@ -1,4 +1,4 @@
-/** `carillon explain TASK[@INSTANT]`: why a task ran, or did not, in words. */
+/** `carillon explain TASK[@TIME]`: explains why a task did or did not run. */
 
 import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
@@ -64,7 +64,7 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   return EXIT.done
 }
 
-/** A run id has its instant as a number, which may be given for any instant. */
+/** Splits `TASK@TIME`. A numeric time has the form of a run ID, so the argument goes to the node unchanged. */
 function placeOf(word: string, { now, zone }: CommandContext): { id: string; at?: number } {
   const split = word.lastIndexOf('@')
   const text = word.slice(split + 1)

@@ -1,6 +1,6 @@
 /**
- * `carillon export`: tasks as the options that schedule them again, one on each line, for `carillon schedule --file`. A calendar has a line
- * before the first task that names it.
+ * `carillon export`: prints one line of scheduling options per task, as input for `carillon schedule --file`. Each
+ * calendar is printed before the first task that uses it.
  */
 
 import type { TasksFilter } from '../../api/contracts/common-calls.ts'
@@ -20,7 +20,7 @@ import { freezeOf } from './freeze.ts'
 
 const PIECES_AT_ONCE = 16
 
-/** A page of tasks at a time is in memory, and the next one is asked for when the reader has taken it. */
+/** Holds one page of tasks in memory. The next page is fetched only after stdout has accepted the previous one. */
 export async function exportTasks(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag')
@@ -28,7 +28,7 @@ export async function exportTasks(context: CommandContext): Promise<number> {
   const written = new Set<string>()
   let calendars: readonly CalendarView[] | undefined
   for await (const task of node.tasks({ ...filter, whole: true })) {
-    // What has ended is exported only if it is asked for: scheduled again, it runs again.
+    // Finished tasks would run again after an import, so they are exported only if `--state` selects them.
     if (filter.state === undefined && TASK_ENDS.includes(task.state)) continue
     for (const name of calendarsOf(task.schedule).filter(each => !written.has(each))) {
       written.add(name)
@@ -48,7 +48,7 @@ export async function exportTasks(context: CommandContext): Promise<number> {
   return EXIT.done
 }
 
-/** The line of a task, behind those of the large results of its runs: they are there when it is taken again. */
+/** Yields a task's result chunks and then the task, so that the chunks already exist when the task is imported. */
 export async function* withPieces(
   node: Pick<RemoteNode, 'task'>,
   task: TaskView,
@@ -56,7 +56,8 @@ export async function* withPieces(
   const { pieces = [] } = task
   for (let from = 0; from < pieces.length; from += PIECES_AT_ONCE) {
     const page = await Promise.all(pieces.slice(from, from + PIECES_AT_ONCE).map(id => node.task(id)))
-    // One that is gone is of a run that has ended meanwhile. With `paused` a line counts as exported, and keeps its id.
+    // A missing chunk belongs to a run that has since finished. The `paused` field marks the line as exported, which
+    // preserves its ID on import.
     for (const piece of page) if (piece !== null) yield { ...exportedTask(piece), paused: false }
   }
   yield exportedTask(task)

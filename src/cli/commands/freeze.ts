@@ -51,7 +51,7 @@ function waitsText({ running, runs, silent }: FreezeProgress): string {
   return parts.length === 0 ? '' : `waiting for ${parts.join(', and for ')}`
 }
 
-/** For commands after which a run is expected. */
+/** Commands that should lead to a run call this to explain why the run will not start. */
 export function warnIfFrozen(context: CommandContext, { freeze }: Pick<StatusView, 'freeze'>): void {
   if (freeze === undefined) return
   const text = printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))
@@ -62,7 +62,10 @@ export function warnIfFrozen(context: CommandContext, { freeze }: Pick<StatusVie
   )
 }
 
-/** The status is asked for while the command does its work, whose outcome does not depend on it. */
+/**
+ * Fetches the freeze state alongside a command's main request. Never rejects, because the state is only used for a
+ * warning.
+ */
 export function freezeOf(node: Pick<RemoteNode, 'status'>): Promise<Pick<StatusView, 'freeze'>> {
   return node.status().catch(() => ({}))
 }

@@ -1,6 +1,6 @@
 /**
- * `carillon logs`: the lines that runs have written. A shell command writes none: what it printed is in its result, or in its error,
- * and takes their place here, at the instant of its end.
+ * `carillon logs`: prints the log lines of runs. A shell command has no log lines, so the output stored in its result
+ * or error is printed instead, timestamped with the end of the run.
  */
 
 import { printable } from '../../lib/text.ts'
@@ -15,7 +15,7 @@ import { wallText } from '../texts.ts'
 import { taskOf } from './show.ts'
 
 const FOLLOW_MS = 500
-/** As many as those whose log lines a node gives. */
+/** Matches the number of runs for which a node returns log lines. */
 const RUNS_MAX = 10
 
 interface Line {
@@ -31,11 +31,11 @@ export async function logs(context: CommandContext, [id = '']: readonly string[]
   const node = await findNode(context)
   let shown = new Map<string, number>()
   for (let first = true; ; first = false) {
-    // Asked before the lines: a command prints all of them at its end.
+    // Check for completion before fetching the lines, because a shell command's output appears only when it finishes.
     const isLast = !flags.has('--follow') || (await isOver(node, id))
     const lines = await linesOf(node, id)
     if (first && lines.length === 0) await checkThere(node, id)
-    // A line is identified only by its run, its instant and its position among equal lines.
+    // Log lines have no ID. Identify a line by its run, its timestamp and its position among identical lines.
     const seen = new Map<string, number>()
     for (const [i, line] of lines.entries()) {
       const key = `${line.run} ${line.at} ${line.line}`

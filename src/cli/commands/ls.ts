@@ -1,4 +1,4 @@
-/** `carillon ls`: tasks, how each stands, how its last run ended, and when it goes on. */
+/** `carillon ls`: lists tasks with their state, last outcome and next run. */
 
 import { FAILURES_MAX } from '../../model/task/states.ts'
 import type { TaskView } from '../../model/task/views.ts'
@@ -12,11 +12,11 @@ import { commandOfTask, instantText, lengthText, relativeText, scheduleText } fr
 import { freezeOf, warnIfFrozen } from './freeze.ts'
 import { nextWait } from './steps.ts'
 
-/** From this width on there is room for absolute times. */
+/** The minimum terminal width for showing absolute times. */
 const WIDE = 110
 const [STATE, LAST, COMMAND] = [2, 3, 6]
 
-/** With a limit so many tasks are looked at for those that are due next: a node lists them in no useful order. */
+/** A node lists tasks unsorted. Even with a smaller `--limit`, up to this many are read to find the ones due next. */
 const SORTED_MAX = 10_000
 
 interface Line {
@@ -66,14 +66,14 @@ async function lsTable(
     )
     return EXIT.done
   }
-  // All shell commands have the same name: a narrow terminal has no room for it beside the id, which takes 36 characters for
-  // a line of a crontab.
+  // All shell commands share one handler name. On a narrow terminal, drop the name in favour of the ID, which needs 36
+  // characters for a crontab entry.
   const areCommands = rows.every(row => row[COMMAND] !== '')
   const columns = [
     { title: 'ID', least: areCommands ? 36 : 12 },
     { title: 'NAME', yields: areCommands ? 4 : 1, least: 10 },
     { title: 'STATE', least: 9 },
-    // Of ones that have not run yet there is nothing to say.
+    // Hide this column if no task has run yet.
     { title: rows.some(row => row[LAST] !== '') ? 'LAST' : '', least: 'failed 20x'.length },
     { title: 'NEXT', least: 'in 17h 31m'.length, yields: 2 },
     { title: 'SCHEDULE', yields: 3, least: 12 },
@@ -91,7 +91,7 @@ async function lsTable(
   return EXIT.done
 }
 
-/** What runs or waits comes first, then what is due next; what has ended stands last. */
+/** Sorts tasks with unfinished runs first, then the others by due time, and finished tasks last. */
 function soonest({ open, nextAt }: TaskView): number {
   const at = open[0]?.scheduledAt ?? nextAt ?? Number.MAX_VALUE
   return open.length > 0 ? at - Number.MAX_SAFE_INTEGER : at
@@ -111,17 +111,17 @@ function lastText({ lastRun }: TaskView): string {
   return failures > 1 ? `${state} ${failures}${failures < FAILURES_MAX ? '' : '+'}x` : state
 }
 
-/** '7 runs', '20 runs or more'. */
+/** Formats a failure count, such as '7 runs' or '20 runs or more'. */
 export function failuresText(failures: number): string {
   return `${failures} runs${failures < FAILURES_MAX ? '' : ' or more'}`
 }
 
-/** When the task goes on, or since when it runs or is due. */
+/** Formats the NEXT column: when the task runs or resumes, or how long it has been running or due. */
 function nextText(task: TaskView, now: number, timeText: (at: number) => string): string {
   if (task.nextAt !== null && task.policy.backfill !== undefined && task.state !== 'paused')
     return 'in backfill queue'
   const skips = 'skips' in task.schedule ? (task.schedule.skips ?? []) : []
-  // The schedule tells of all skips, but may be cut off.
+  // The SCHEDULE column lists the skips too, but it may be truncated.
   const mark = skips.some(({ from }) => from < (task.nextAt ?? 0)) ? ', after a skip' : ''
   if (task.nextAt !== null) return task.state === 'paused' ? '-' : `${timeText(task.nextAt)}${mark}`
   const wait = nextWait(task)

@@ -19,7 +19,7 @@ const COLUMNS = [
   { title: '' },
 ] as const
 
-/** `carillon peers`: the nodes of the mesh, as the asked node sees them. */
+/** `carillon peers`: lists the nodes of the mesh as the contacted node sees them. */
 export async function peers(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const { mesh, store } = await node.status()
@@ -52,8 +52,8 @@ export async function peers(context: CommandContext): Promise<number> {
 const LOOK_MS = 250
 
 /**
- * `carillon drain`: lets a node leave its mesh, and shows the progress. The node goes on if this command ends, and
- * closes when it has left.
+ * `carillon drain`: makes a node leave its mesh and prints the progress. Draining continues if this command is
+ * interrupted. The node shuts down after it has left.
  */
 export async function drain(context: CommandContext): Promise<number> {
   const limitMs = context.flags.duration('--timeout') ?? Number.POSITIVE_INFINITY
@@ -75,7 +75,10 @@ export async function drain(context: CommandContext): Promise<number> {
   }
 }
 
-/** A node answers for a while after it has left: one that no longer answers may have died. */
+/**
+ * A node keeps responding for a while after it has left the mesh, so a lost connection may mean a crash and is an
+ * error.
+ */
 async function next(node: RemoteNode, told: string | undefined): Promise<DrainView> {
   try {
     return await node.drain()
@@ -108,7 +111,7 @@ function textOf({ step, acting, running, holding }: DrainView): string {
   }
 }
 
-/** `carillon forget`: removes stores from the mesh that will not come back. */
+/** `carillon forget`: removes members that will never return from the mesh. */
 export async function forget(context: CommandContext, [who = '']: readonly string[]): Promise<number> {
   const forgotten = await (await findNode(context)).forget(who)
   if (context.json) await context.data({ forgotten })
@@ -117,7 +120,10 @@ export async function forget(context: CommandContext, [who = '']: readonly strin
   return EXIT.done
 }
 
-/** `carillon recover`: strict tasks go on after most of the nodes that decide about them are lost. */
+/**
+ * `carillon recover`: resumes at-most-once and exactly-once tasks after a majority of their Raft voters is permanently
+ * lost.
+ */
 export async function recover(context: CommandContext): Promise<number> {
   if (!context.flags.has('--i-accept-duplicates'))
     throw wrongUse(
@@ -142,7 +148,7 @@ const NODE_COLUMNS = [
 
 const LIST_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'replica' }, { title: '' }] as const
 
-/** `carillon ring`: the owners and stores of the mesh's ranges, and their balance; or those of one id. */
+/** `carillon ring`: shows how hash ranges are distributed over the nodes, or the owner and replicas for one task ID. */
 export async function ring(context: CommandContext, [id]: readonly string[]): Promise<number> {
   const view = await (await findNode(context)).ring(id)
   if (context.json) await context.data(view)
@@ -195,7 +201,7 @@ async function showRange(
     await context.say(context.paint('yellow', '\nNo node is currently responsible for scheduling this task.'))
 }
 
-/** `carillon token`: prints a join token alone on a line, for `$(...)`. */
+/** `carillon token`: prints only the join token, so that a script can capture it with `$(...)`. */
 export async function token(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const text = await node.token({ ttl: context.flags.text('--ttl') })

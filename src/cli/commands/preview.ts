@@ -1,4 +1,6 @@
-/** `carillon preview`: the next instants of a schedule. A pattern needs no node; a task's schedule comes from its node. */
+/**
+ * `carillon preview`: prints the next occurrences of a schedule. A node is needed only to look up a task or a calendar.
+ */
 
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
@@ -31,9 +33,9 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   const pattern = word === every ? undefined : word
   const count = flags.number('--count', 1, 10_000) ?? 5
   const place = { now, zone: flags.text('--tz') ?? context.zone, side: 'future' } as const
-  // It may be an instant of the schedule itself.
+  // Subtract 1 ms to include an occurrence exactly at `--from`.
   const from = flags.read('--from', (text, flag) => instantOf(text, flag, place) - 1) ?? now
-  // No pattern is one word with a letter, but for macros: @daily.
+  // A single word with a letter must be a task ID. The only one-word patterns are macros such as @daily.
   const isId = /^(?=.*[a-z])[\w.:~/-]+$/i.test(pattern ?? '')
   const given = [pattern, every, flags.text('--cron'), flags.text('--rrule'), flags.text('--id')].filter(
     each => each !== undefined,
@@ -71,7 +73,7 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   for (const at of instants) {
     while (leftOut[0] !== undefined && leftOut[0].at < at)
       await context.say(context.paint('yellow', leftOutLine(leftOut.shift() as LeftOut, zone)))
-    // The whole day is marked, also where an instant of it comes before the change.
+    // Print a DST transition before all occurrences of its day, including those that precede the transition.
     while (nights[0] !== undefined && nights[0].day <= wallText(at, nights[0].tz).slice(0, 10))
       await context.say(context.paint('yellow', nightLine(nights.shift() as Night)))
     const local = zone === 'UTC' ? '' : `${wallText(at, zone)} ${zone}  `
@@ -81,15 +83,15 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   return EXIT.done
 }
 
-/** A night in which the clocks change. */
+/** A daylight saving time (DST) transition. */
 interface Night extends ClockChange {
   readonly day: string
   readonly tz: string
-  /** What becomes of the local times of the schedule that it leaves out, or has twice. */
+  /** Describes how the schedule treats the local times that the transition skips or repeats. */
   readonly what?: string
 }
 
-/** Those that matter to the schedule: they do something to it, or it fires on that day. */
+/** Returns the DST transitions that affect the schedule or fall on the day of an occurrence. */
 function nightsOf({ schedule, instants }: Preview, from: number): Night[] {
   const last = instants.at(-1)
   if (schedule === undefined || schedule.kind !== 'cron' || last === undefined) return []
@@ -116,10 +118,10 @@ function nightLine({ day, tz, byMs, what }: Night): string {
 }
 
 interface Wanted {
-  /** Instants after this one. */
+  /** Only occurrences after this time are listed. */
   readonly from: number
   readonly count: number
-  /** As it was written. */
+  /** The interval as the user typed it. */
   readonly every?: string | undefined
 }
 
@@ -127,13 +129,13 @@ interface Preview {
   readonly instants: readonly number[]
   readonly zone: string
   readonly what: string
-  /** What the instants do not tell. */
+  /** An explanation to print above the occurrences. */
   readonly note?: string | undefined
   readonly schedule?: RecurringSchedule
   readonly leftOut?: LeftOut[]
 }
 
-/** A pattern, a rule or an interval, with the flags that go with it. */
+/** Previews a cron pattern, RRULE or interval given on the command line. */
 async function ofFlags(
   context: CommandContext,
   given: { readonly every?: number },
@@ -147,7 +149,7 @@ async function ofFlags(
     const start = (flag: Flag): number | undefined =>
       flags.read(flag, text => instantOf(text, flag, { now, zone: tz ?? context.zone, side: 'future' }))
     const options = { ...flags.options<object>(start), ...given } as OccurrenceSpec
-    // Beside an interval without calendars the zone is that of what is printed.
+    // For an interval without calendars, `--tz` affects only how times are displayed.
     const isShownOnly = 'every' in options && (options.except ?? options.only) === undefined
     const spec = isShownOnly ? { ...options, dst: undefined } : { ...options, tz }
     const schedule = scheduleOf(JSON.parse(JSON.stringify(spec)) as OccurrenceSpec, wanted.from)
@@ -192,7 +194,7 @@ async function ofTask(context: CommandContext, id: string, { from, count }: Want
   const recurrence = recurrenceWith(schedule, id, calendars)
   const left = schedule.max === undefined ? Number.POSITIVE_INFINITY : schedule.max - task.occurrences
   const instants: number[] = []
-  // What is left of a `max` is counted from the next one.
+  // With `max`, the remaining occurrences must be counted from the task's next occurrence, even if `--from` is later.
   const isCounted = left !== Number.POSITIVE_INFINITY
   let at: number | undefined = !flags.has('--from') || isCounted ? nextAt : recurrence.next(from)
   for (let n = 0; at !== undefined && n < left && instants.length < count; n++) {
@@ -216,7 +218,10 @@ async function calendarsFor(
   return byName(await (node ?? (await findNode(context))).calendars.list())
 }
 
-/** An instant that is not run then, and those that follow it for the same reason before the next run. */
+/**
+ * An occurrence that is skipped or moved. With `isSeveral`, it also represents the following ones that have the same
+ * reason.
+ */
 interface LeftOut {
   readonly at: number
   readonly why: string
@@ -224,7 +229,7 @@ interface LeftOut {
   readonly isSeveral?: true
 }
 
-/** Reasons that are told between two instants. */
+/** The maximum number of exclusions listed between two occurrences. */
 const LEFT_OUT_MAX = 3
 
 function leftOutOf(
@@ -257,7 +262,7 @@ function leftOutOf(
     }
     return found.slice(0, LEFT_OUT_MAX)
   })
-  // Behind the last one only what is moved back matters.
+  // After the last listed occurrence, keep only the exclusions that move a run back into the listed period.
   return all.filter(({ at, movedTo = at }) => Math.min(at, movedTo) <= (last ?? 0))
 }
 

@@ -1,6 +1,6 @@
 /**
- * `carillon runs`: what ended, of all tasks of the mesh or of one, or what runs now. With an id alone it lists all runs
- * of that task. And `carillon failures`: what failed for good, by its errors.
+ * `carillon runs` lists finished or current runs, for the whole mesh or for one task. `carillon failures` groups
+ * permanently failed runs by error.
  */
 
 import type { FailureFilter } from '../../http/failures.ts'
@@ -67,7 +67,7 @@ export async function runs(context: CommandContext, ids: readonly string[]): Pro
   return EXIT.done
 }
 
-/** The history finds parts of an id. */
+/** Yields the runs of exactly this task. The history query alone would also match on part of an ID. */
 async function* ofTask(
   node: RemoteNode,
   id: string,
@@ -80,7 +80,7 @@ async function* ofTask(
     yield run
     if (++count >= most) return
   }
-  // A wrong id is no task whose runs all went well.
+  // This call rejects for an unknown ID, so that a typo is not reported as "no matching runs".
   if (count === 0) await node.runs(id, { limit: 1 })
 }
 
@@ -101,7 +101,7 @@ async function sayTable(
     )
     return EXIT.done
   }
-  // The ids of its runs are for `retry` and `explain`.
+  // For a single task, show the run IDs, which `retry` and `explain` accept.
   const lines = isOneTask ? runLines(context, list) : endedLines(context, list, await commandsOf(node, list))
   for (const line of lines) await context.say(line)
   if (list.length >= most) await context.tell(`Showing the newest ${most}. Use --limit to see more.`)
@@ -113,7 +113,8 @@ function endedLines(
   runs: readonly RunView[],
   commands: ReadonlyMap<string, string>,
 ): string[] {
-  // All shell commands have the same handler, and lines of one crontab ids that begin alike.
+  // Shell commands share one handler, and the IDs from one crontab share a prefix, so the command is the most useful
+  // column.
   const areCommands = runs.every(({ task }) => commands.has(task))
   const columns = [
     { title: 'ENDED', least: 19 },
@@ -135,7 +136,7 @@ function endedLines(
     run.latenessMs === undefined ? '' : lengthText(run.latenessMs),
     run.startedAt === null || run.endedAt === null ? '' : lengthText(run.endedAt - run.startedAt),
     run.worker ?? '',
-    // Its id does not tell people which instant it is.
+    // A backfill's task ID does not show the occurrence in readable form.
     run.backfillOf === undefined
       ? outcomeText(run)
       : `for ${wallText(run.scheduledAt, context.zone)} ${outcomeText(run)}`.trim(),
@@ -172,14 +173,14 @@ async function sayCounts(context: CommandContext, counts: readonly RunCount[]): 
 }
 
 interface RunningFilter extends Pick<RunsFilter, 'name' | 'tag' | 'key' | 'node'> {
-  /** Of runs that have not ended. */
+  /** The state of an unfinished run. */
   readonly state: RunState
   readonly id: string | undefined
 }
 
 interface Running {
   readonly run: RunView
-  /** '' unless its handler is a shell. */
+  /** The shell command, or '' for other handlers. */
   readonly command: string
 }
 
@@ -196,7 +197,7 @@ const RUNNING_COLUMNS = [
   { title: 'PROGRESS', yields: 4, least: 10 },
 ]
 
-/** `--state running`, or another state of runs that have not ended: those of the whole mesh, the longest first. */
+/** Prints the unfinished runs in the given state across the mesh, oldest first. */
 async function sayRunning(
   context: CommandContext,
   node: RemoteNode,

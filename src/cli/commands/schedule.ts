@@ -1,7 +1,7 @@
 /**
- * `carillon schedule`: one task from flags, or many from a file. The node checks tasks itself; this command checks only what
- * the node can't know: that the JSON is valid, that a local time has a zone, and that a process runs the handler, as a task
- * with a misspelt name would wait for ever unnoticed.
+ * `carillon schedule`: schedules one task from flags or many from a file. The node validates the tasks. This command
+ * only parses the JSON, resolves local times, and checks that the handler is registered, because a task with a
+ * misspelled name would wait forever.
  */
 
 import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
@@ -31,10 +31,10 @@ import { warnIfFrozen } from './freeze.ts'
 const CHUNK = 500
 const CHUNK_LENGTH_MAX = 2_000_000
 const TASKS_MAX = 1_000_000
-/** So many refusals are told of: in a long file all may have the same mistake. */
+/** The maximum number of rejections to print. Every task in a long file may have the same mistake. */
 const REFUSALS_MAX = 20
 
-/** `--at now` is not meant to be past. */
+/** Keeps `--at now` from being reported as a time in the past. */
 const PAST_MS = 1000
 
 export async function schedule(context: CommandContext, [name]: readonly string[]): Promise<number> {
@@ -66,7 +66,7 @@ export async function schedule(context: CommandContext, [name]: readonly string[
   return EXIT.done
 }
 
-/** Says how a pattern is read that another scheduler would read otherwise. */
+/** Warns if Quartz would interpret the weekdays in the cron pattern differently. */
 export function tellOtherReading(context: CommandContext, pattern: string | undefined): void {
   const ofQuartz = pattern === undefined ? undefined : asQuartzMeansIt(pattern)
   if (ofQuartz !== undefined)
@@ -85,7 +85,7 @@ async function tellTask(
   const task = await node.task(answer.id)
   const next = task?.nextAt ?? null
   const { now, zone } = context
-  // A mistake in the date would else be seen only by what it has run.
+  // Print a due time in the past, so that the user notices a mistyped date.
   const isPast = answer.status !== 'exists' && typeof at === 'number' && at < now - PAST_MS
   const [what, instant] = isPast ? ['due', at] : ['next', next]
   const awaited = task ? awaitedOf(task.schedule) : undefined
@@ -121,7 +121,7 @@ async function tellTask(
         "Calendars without a time zone use the task's zone, which is UTC. Use --tz to change it.",
       ),
     )
-  // It may be a slip of the pen, which nothing else would show.
+  // Warn about unknown dependencies, because nothing else would reveal a mistyped ID.
   for (const id of awaited ?? [])
     if ((await node.task(id)) === null)
       context.warn(
@@ -131,15 +131,18 @@ async function tellTask(
     await context.say(context.paint('dim', `Times without an offset use this machine's time zone, ${zone}.`))
 }
 
-/** It ends at a time, and not by how often it has run. */
+/** Returns true if the schedule is bounded by `--end` or by its RRULE, and not by `--max`. */
 function hasEnd(flags: Flags): boolean {
   return !flags.has('--max') && (flags.has('--end') || /UNTIL|COUNT/i.test(flags.text('--rrule') ?? ''))
 }
 
-/** A command has no name. */
+/** Partial because a `--command` task has no handler name. */
 type FlagTask = Partial<TaskOptions>
 
-/** The task described by the flags. Most of them stand for an option (specs/tasks.ts): here are those that need more. */
+/**
+ * Builds the task from the flags. Most flags map directly to an option (specs/tasks.ts), and this function converts the
+ * rest.
+ */
 async function taskOf(context: CommandContext, name: string | undefined): Promise<FlagTask> {
   const { flags, now, zone } = context
   const payload = await payloadOf(context)
@@ -148,7 +151,7 @@ async function taskOf(context: CommandContext, name: string | undefined): Promis
   const tz = flags.text('--tz') ?? (usesLocalZone(flags) ? zone : undefined)
   const instant = (flag: Flag): number | undefined =>
     flags.read(flag, text => {
-      // The node knows which numbers can be the phase of an interval.
+      // Pass numeric timestamps through. The node checks whether the number is valid as an interval's anchor.
       if (/^\d{9,}$/.test(text)) return Number(text)
       const since = flag === '--end' ? instant('--start') : undefined
       const read = flag === '--end' ? lastInstantOf : instantOf
@@ -201,19 +204,22 @@ async function payloadOf(context: CommandContext): Promise<unknown> {
   return jsonOf(text, path)
 }
 
-/** Whether a time has no offset: it means the local clock then. */
+/** Returns true if a time was given without a UTC offset and therefore uses the local time zone. */
 function usesLocalZone(flags: Flags): boolean {
   if (flags.has('--cron')) return false
   if (flags.has('--rrule')) return isLocalRule(flags, flags.text('--rrule'))
   return (['--at', '--start', '--end', '--anchor'] as const).some(flag => flags.read(flag, isOfZone))
 }
 
-/** A rule that has its time of day from a --start without an offset keeps that by this machine's clock. */
+/**
+ * Returns true if the RRULE takes its time of day from a `--start` without an offset. Such a rule uses this machine's
+ * time zone.
+ */
 export function isLocalRule(flags: Flags, rule: string | undefined): boolean {
   return rule !== undefined && !/DTSTART/i.test(rule) && flags.read('--start', isOfZone) === true
 }
 
-/** `more`: what the other flags of retries say. */
+/** `more` holds the options from the other `--retry-*` flags. */
 function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
     if (more !== undefined) throw wrongUse('--retry off cannot be combined with other --retry flags.')
@@ -223,7 +229,7 @@ function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['ret
   return more === undefined ? max : given({ ...more, max })
 }
 
-/** Refuses names that no process has a handler for, and tells of a freeze. */
+/** Rejects handler names that no process has registered, and warns if the mesh is frozen. */
 async function checkHandlers(
   context: CommandContext,
   node: RemoteNode,
@@ -297,7 +303,7 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
   return no === 0 ? EXIT.done : EXIT.failed
 }
 
-/** One that is there stays: other tasks go by it. */
+/** Creates the missing calendars. Existing calendars stay unchanged, because other tasks may depend on them. */
 export async function addCalendars(
   context: CommandContext,
   node: RemoteNode,
@@ -320,7 +326,7 @@ export async function addCalendars(
   }
 }
 
-/** Of an export. */
+/** A calendar definition in an export or backup. */
 export interface CalendarLine extends CalendarOptions {
   readonly calendar: string
 }
@@ -332,13 +338,16 @@ function isCalendarLine(line: object): line is CalendarLine {
 interface TaskFile {
   readonly calendars: readonly CalendarLine[]
   readonly tasks: readonly object[]
-  /** Where each begins, if they stand one after the other. */
+  /** The line number at which each task starts. Empty if the file is a JSON array. */
   readonly lines: readonly number[]
-  /** In characters, about. */
+  /** The approximate size of each task, in characters. */
   readonly sizes: readonly number[]
 }
 
-/** Tasks as an array, or as objects one after the other, each on one line or on several, as `jq` and editors write them. */
+/**
+ * Parses a JSON array of tasks or a sequence of JSON objects. An object may span several lines, as in the output of
+ * `jq`.
+ */
 export function tasksOf(text: string, path: string): TaskFile {
   const isArray = text.trimStart().startsWith('[')
   const found = isArray ? [] : objectsIn(text)
@@ -368,7 +377,7 @@ export function tasksOf(text: string, path: string): TaskFile {
   }
 }
 
-/** How many tasks are sent at once from there on: a node takes no longer requests. */
+/** Returns how many tasks, starting at index `from`, fit within a node's request size limit. */
 function chunkOf(sizes: readonly number[], from: number): number {
   let count = 1
   for (let size = sizes[from] ?? 0; count < CHUNK && from + count < sizes.length; count++) {
@@ -379,8 +388,8 @@ function chunkOf(sizes: readonly number[], from: number): number {
 }
 
 /**
- * Splits a text into objects, with the number of each one's first line. A line that begins with a blank, a quote or a
- * closing bracket continues the one before.
+ * Splits the text into JSON objects, each with its first line number. A line that starts with whitespace, a quote or a
+ * closing bracket continues the previous object.
  */
 function objectsIn(text: string): Array<{ readonly lines: string[]; readonly number: number }> {
   const found: Array<{ lines: string[]; number: number }> = []

@@ -1,4 +1,4 @@
-/** The commands that show a task: show, runs. */
+/** The commands that show the details of one task: `show`, `steps` and `runs ID`. */
 
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
@@ -57,7 +57,7 @@ export async function show(context: CommandContext, [given = '']: readonly strin
   return EXIT.done
 }
 
-/** `carillon steps`: all of them, where `show` has the latest. */
+/** `carillon steps`: lists all steps of a run. `carillon show` lists only the latest ones. */
 export async function steps(context: CommandContext, [given = '']: readonly string[]): Promise<number> {
   const node = await findNode(context)
   const id = await idOrKey(node, given)
@@ -90,7 +90,7 @@ async function sayPrinted(
 
 const STEPPED_MAX = 3
 
-/** The runs whose steps are shown: the one that was asked for, else those that are open, else the last one. */
+/** Selects the runs whose steps are shown: the requested run, or else the unfinished runs, or else the latest run. */
 function withSteps(id: string, task: TaskView | null, runs: readonly RunView[]): readonly RunView[] {
   const all = [...(task?.open ?? []), ...runs.filter(run => !task?.open.some(open => open.id === run.id))]
   if (taskOf(id) !== id) return all.filter(run => run.id === id)
@@ -156,7 +156,9 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
   return [...lines, '', context.paint('bold', 'unfinished runs'), ...runLines(context, task.open)]
 }
 
-/** Who schedules a recurring task: a program puts back what is changed here. */
+/**
+ * Describes where a recurring task was defined, because application code or a crontab will overwrite manual changes.
+ */
 function madeBy({ schedule, origin, policy }: TaskView): string {
   if (schedule.kind === 'at') return ''
   if (origin === 'cli') return 'CLI (carillon schedule)'
@@ -214,7 +216,7 @@ export function taskOf(id: string): string {
   return id.replace(/(?:~\d+)?@\d+$/, '')
 }
 
-/** People know a task by the key that they gave it. */
+/** Resolves an argument that is either an ID or a task's `key` to an ID. */
 export async function idOrKey(
   node: Pick<RemoteNode, 'task' | 'tasks' | 'runs'>,
   text: string,
@@ -233,7 +235,10 @@ function notThere(id: string): CliError {
   )
 }
 
-/** What the nodes of the mesh are called; by their ids where the node does not tell, as one that is alone. */
+/**
+ * Returns a function that gives a node's display name. It falls back to node IDs if the ring is unavailable, as on a
+ * standalone node.
+ */
 export async function namesOf(node: RemoteNode): Promise<NodeNamer> {
   return nodeNamer((await node.ring().catch(() => undefined))?.nodes)
 }

@@ -1,4 +1,4 @@
-/** `carillon status`: the state of a node, in short. */
+/** `carillon status`: prints a summary of a node's state. */
 
 import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText, nodesText } from '../../model/task/freeze.ts'
@@ -94,10 +94,11 @@ export async function status(context: CommandContext): Promise<number> {
 
 type StatusRow = readonly [title: string, text: string]
 
-/** In a mesh of two stores one copy is enough, so that one failed store does not stop the other. */
+/**
+ * A two-member mesh acknowledges writes with one replica, so that the failure of one member does not block the other.
+ */
 const PAIR = 2
 
-/** The lines about the node's mesh. */
 function meshRows(mesh: MeshView): StatusRow[] {
   const { stores, ranges, quorum, view, draining } = mesh
   const { owned, unsure, kept, of, belowReplicas, copying } = ranges
@@ -136,7 +137,6 @@ function clocks({ stores }: MeshView): string {
   return known.length < PAIR ? 'not compared yet' : `skew of at most ${lengthText(apart)}`
 }
 
-/** Problems that need attention. */
 async function sayMeshTroubles(context: CommandContext, mesh: MeshView): Promise<void> {
   const { stores, ranges, quorum, refusals } = mesh
   const say = (style: 'red' | 'yellow', text: string): Promise<void> =>

@@ -1,6 +1,6 @@
 /**
- * Tells of runs with steps, for somebody who is woken up by them: what is done, what it waits for, until when, and the command that lets
- * it go on.
+ * Formats workflow runs for an on-call operator: the finished steps, what the run is waiting for and until when, and
+ * the command that resumes it.
  */
 
 import { printable } from '../../lib/text.ts'
@@ -15,12 +15,12 @@ import { instantText, lengthText, wallText } from '../texts.ts'
 const SHOWN_MAX = 30
 const RESULT_LENGTH_MAX = 200
 
-/** The run has begun, and its handler was left while it waits. */
+/** Returns true if the run has started and is now suspended. */
 export function isWaiting({ state, startedAt }: RunView): boolean {
   return state === 'waiting' && startedAt !== null
 }
 
-/** What the run waits for, in one line; '' if it does not. */
+/** Describes in one line what the run is waiting for. Returns '' if the run is not waiting. */
 function waitText(context: CommandContext, run: RunView): string {
   if (run.state !== 'waiting') return ''
   if (run.held !== undefined) return `blocked by a replay mismatch ${run.held.text}`
@@ -39,7 +39,7 @@ function oneWait({ now, zone }: CommandContext, step: StepView): string {
   return `waiting for message ${messageOf(step)}${until === null ? '' : ` until ${wallText(until, zone)}`}`
 }
 
-/** For the column of the next instant: of a task that has none, but waits. */
+/** Provides the NEXT column for a task that has a suspended run and no next occurrence. */
 export function nextWait({
   open,
 }: TaskView): { readonly at: number } | { readonly text: string } | undefined {
@@ -52,7 +52,7 @@ export function nextWait({
   return typeof run.wakeAt === 'number' ? { at: run.wakeAt } : undefined
 }
 
-/** The steps of a run, and how it goes on. No lines if it has none. */
+/** Formats a run's steps and the ways to resume it. Returns no lines for a run without steps. */
 export function stepLines(
   context: CommandContext,
   run: RunView,
@@ -83,7 +83,7 @@ export function stepLines(
   ]
 }
 
-/** What lets the run go on. */
+/** Lists the commands and events that would resume the run. */
 function goOnLines(context: CommandContext, run: RunView, task: TaskView | null): string[] {
   const title = (text: string): string => context.paint('bold', text)
   if (run.state === 'failed') return ['', `${title('to continue')}: carillon retry ${run.id}`]
@@ -110,7 +110,7 @@ function goOnLines(context: CommandContext, run: RunView, task: TaskView | null)
   return ['', title('to continue'), ...lines.map(line => `  ${printable(line)}`)]
 }
 
-/** What happens when nothing comes until then. */
+/** Describes the timeout, if any, that wakes the run at time `at`. */
 function endOf(run: RunView, at: number): string {
   const next = waitsOf(run).find(({ until }) => until === at)
   if (next === undefined) return ', when the task times out'
@@ -121,7 +121,10 @@ function waitsOf({ steps = [] }: RunView): readonly StepView[] {
   return steps.filter(({ state }) => state === 'waiting')
 }
 
-/** The messages that the run waits for; none while its handler runs, as that may ask for others. */
+/**
+ * Returns the names of the messages that the run is waiting for. Returns none while the handler is executing, because
+ * it may still wait for other messages.
+ */
 export function awaitedMessages(run: RunView): readonly string[] {
   if (!isWaiting(run)) return []
   return waitsOf(run)
@@ -129,7 +132,7 @@ export function awaitedMessages(run: RunView): readonly string[] {
     .map(messageOf)
 }
 
-/** The name by which the message is sent. */
+/** Returns the message name of a wait step, without the `#N` suffix of a repeated wait. */
 function messageOf({ name }: StepView): string {
   return name.replace(/#\d+$/, '')
 }

@@ -1,4 +1,4 @@
-/** `carillon watch`: what happens in the whole mesh, a line for each event, until a signal. */
+/** `carillon watch`: prints one line for each event in the mesh until interrupted. */
 
 import { checkedFilter } from '../../api/contracts/event-filter.ts'
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
@@ -37,7 +37,7 @@ function lineOf(context: CommandContext, event: MeshEvent, nameOf: NodeNamer): s
   return `${time}  ${type}  ${printable(textOf(event, context, nameOf))}`
 }
 
-/** A run's end is told by its state. */
+/** A finished run is labelled with its final state, and any other event with its type. */
 function wordOf(event: MeshEvent): string {
   return event.type === 'run' ? event.state : event.type
 }
@@ -105,7 +105,7 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
         ? 'the connection was lost: events may be missing'
         : `${event.count} events were dropped because they arrived too fast`
     default:
-      // Of a later version.
+      // An event type from a newer version of Carillon.
       return JSON.stringify(event)
   }
 }

@@ -1,9 +1,9 @@
 /**
- * Plans the import of a crontab, as a pure function of the file and of the node's tasks: a dry run prints the plan, a real
- * run carries it out.
+ * Plans a crontab import as a pure function of the file and the node's tasks. A dry run prints the plan, and a real run
+ * executes it.
  *
- * A line is identified by its user and command, not by its time: a line with a new time is the same job, so its task is
- * changed, not added again. All tasks of one import have a tag, by which those without a line are found.
+ * A line is identified by its user and command, so editing its time updates the existing task. All tasks of an import
+ * share a tag, which is used to find tasks whose line was removed.
  */
 
 import { isDeepStrictEqual } from 'node:util'
@@ -31,16 +31,16 @@ const HASH_LENGTH = 16
 interface WantedLine extends LineJob {
   readonly line: number
   readonly options: TaskOptions & { readonly id: string; readonly name: 'command' }
-  /** The command as written, with trailing blanks. */
+  /** The command as written, including trailing whitespace. */
   readonly written: string
   readonly nextAt: number | null
 }
 
-/** A line that runs at the start of a node. */
+/** An `@reboot` line, which runs when a node starts. */
 interface RebootLine {
   readonly line: number
   readonly id: string
-  /** The id in version 0.1.0, which included trailing blanks. */
+  /** The ID that version 0.1.0 used. Its hash included trailing whitespace. */
   readonly idAsWritten: string
   readonly command: string
   readonly payload: object
@@ -52,13 +52,15 @@ export interface Wanted {
   readonly refused: readonly { readonly line: number; readonly reason: string }[]
 }
 
-/** `dir/my crontab` becomes `my-crontab`, with the characters that an id may have. */
+/** Derives a name that is valid in task IDs from a path. For example, `dir/my crontab` becomes `my-crontab`. */
 export function importName(path: string): string {
   const base = path === '-' ? 'stdin' : (path.split(/[\\/]/).at(-1) ?? '')
   return base.replace(/[^A-Za-z0-9_.-]+/g, '-').slice(0, NAME_LENGTH_MAX) || 'crontab'
 }
 
-/** The name of an import whose lines belong to one machine: others may have a file of that name. */
+/**
+ * Qualifies an import name with a machine name, because other machines may have a different file with the same name.
+ */
 export function nameOnMachine(name: string, machine: string): string {
   return `${name.slice(0, NAME_LENGTH_MAX - machine.length - 1)}.${machine}`
 }
@@ -67,7 +69,7 @@ export function importTag(name: string): string {
   return `crontab:${name}`
 }
 
-/** `label`: of the machine that alone runs the lines. */
+/** Converts crontab entries to task definitions. If `label` is set, only the machine with that label runs them. */
 export function wantedOf(
   entries: readonly CrontabEntry[],
   name: string,
@@ -113,7 +115,7 @@ export function wantedOf(
       const { first, rest } = firstWordOf(written)
       const idWithUser = user === '' && rest !== '' ? idOf(first, rest) : undefined
       const job = { id, idWithUser, user, command, stdin: stdin ?? '', schedule: recurring }
-      // Explicit, so that a node of another version reads it the same way.
+      // Send the DST policy explicitly, so that nodes of other versions interpret the schedule the same way.
       const dst = recurring.kind === 'cron' && recurring.dst.gap !== 'auto' ? { dst: recurring.dst } : {}
       lines.push({ ...job, line, written, options: { ...options, ...dst }, nextAt })
     } catch (error) {
@@ -128,21 +130,24 @@ export type Verdict = 'added' | 'changed' | 'unchanged'
 
 interface PlannedLine extends WantedLine {
   readonly verdict: Verdict
-  /** For a changed line: the first instant that differs. */
+  /** The first occurrence that differs, if the line's schedule changed. */
   readonly moved?: Moved & { readonly before: Schedule }
-  /** An earlier version ran the command in the folder of its node. */
+  /**
+   * True if an earlier version ran the command in the node's working directory, and it will now run in cron's
+   * environment.
+   */
   readonly isAsCronNow?: boolean
 }
 
 export interface ImportPlan {
   readonly lines: readonly PlannedLine[]
-  /** Tasks of an earlier import whose line is no longer there. */
+  /** Tasks from an earlier import whose line was removed. */
   readonly gone: readonly { readonly id: string; readonly command: string }[]
-  /** Tasks whose line is there but invalid: a typo in a time must not delete the task. */
+  /** Tasks whose line is now invalid. They are retained, because a typo in a schedule must not delete the task. */
   readonly held: readonly { readonly id: string; readonly command: string }[]
 }
 
-/** `existing`: the tasks with the import's tag; `refused`: the texts of the invalid lines. */
+/** `existing` holds the tasks with the import's tag, and `refused` holds the text of each invalid line. */
 export function planImport(
   wanted: readonly WantedLine[],
   existing: readonly TaskView[],
@@ -159,7 +164,7 @@ export function planImport(
     return { ...withId(line, id, now), verdict: 'added' as const }
   })
   const left = refused.map(withoutInput)
-  // A file without any valid line is damaged, not empty.
+  // If every line is invalid, treat the file as damaged and not as empty.
   const isUnreadable = wanted.length === 0 && refused.length > 0
   const gone: { id: string; command: string }[] = []
   const held: { id: string; command: string }[] = []
@@ -175,7 +180,7 @@ export function planImport(
 function withId(line: WantedLine, id: string, now: number): WantedLine {
   if (id === line.id) return line
   const { schedule } = line
-  // The delay by jitter depends on the id.
+  // The jitter offset is derived from the ID, so the next occurrence must be recomputed.
   const hasDelay = schedule.kind !== 'at' && (schedule.jitterMs ?? 0) > 0
   const nextAt = hasDelay ? (recurrenceOf(schedule, id).next(now) ?? null) : line.nextAt
   return { ...line, id, options: { ...line.options, id }, nextAt }
@@ -195,7 +200,7 @@ function compared(line: WantedLine, task: TaskView, now: number): PlannedLine {
   if (isAlike && isDeepStrictEqual(plain(task.schedule), plain(line.schedule)))
     return { ...line, verdict: 'unchanged' }
   const moved = movedInstants(task.schedule, line.schedule, line.id, now)
-  // A different DST rule is no change in a zone without DST.
+  // A different DST policy has no effect in a time zone without DST.
   if (isAlike && moved === undefined && isSameButDst(task.schedule, line.schedule))
     return { ...line, verdict: 'unchanged' }
   return {
@@ -211,17 +216,17 @@ function isSameButDst(one: Schedule, other: Schedule): boolean {
   return isDeepStrictEqual(bare(one), bare(other))
 }
 
-/** Why the file may be what a failed deploy has left of it. */
+/** Evidence that the file was damaged, for example by a failed deployment. */
 export interface FileDoubt {
   readonly why: string
-  /** Its last line is not whole: another command would run. */
+  /** True if the last line is truncated, so that importing it would run a different command. */
   readonly isCut: boolean
 }
 
 /**
- * What an edit and a damage have in common is that tasks have no line any more. It counts as damage if more than half of the lines are gone,
- * or if the file ends within a line. `openLine`: the last one, if no line
- * break follows it.
+ * Distinguishes damage from a deliberate edit when lines have disappeared. The file counts as damaged if more than half
+ * of its lines are missing or if it ends in the middle of a line. `openLine` is the number of the last line if that
+ * line has no newline.
  */
 export function doubtAbout(
   { lines, reboots, refused, openLine }: Wanted & { readonly openLine: number | undefined },
@@ -244,21 +249,21 @@ export function doubtAbout(
   return { why: `${left}, but an earlier import created ${counted(before, 'task')}`, isCut }
 }
 
-/** The line without the command's input; `\%` is a per cent sign. */
+/** Strips the command's stdin, which starts at the first `%`. An escaped `\%` is a literal percent sign. */
 function withoutInput(text: string): string {
   const [head = ''] = text.split(/(?<!\\)%/)
   return head.replaceAll('\\%', '%').trimEnd()
 }
 
 function endsWithCommand(given: string, command: string): boolean {
-  // In another encoding each letter of Latin-1 is one byte.
+  // If the line is not valid UTF-8, assume one byte per character, as in Latin-1, and mask non-ASCII characters.
   const isOther = wrongByte(given) !== undefined
   const plain = (text: string): string => (isOther ? text.replace(/\P{ASCII}/gu, '?') : text)
   const [text, end] = [plain(given), plain(command.trimEnd())]
   return end !== '' && text.endsWith(end) && /\s/.test(text.charAt(text.length - end.length - 1))
 }
 
-/** Compares the fields that an import sets, apart from the schedule; the others come from the node's profile. */
+/** Compares the fields that an import sets, except the schedule. All other fields come from the node's profile. */
 function isSame(line: WantedLine, task: TaskView): boolean {
   const { options } = line
   const policy: Partial<Policy> = {
@@ -277,23 +282,23 @@ function isSame(line: WantedLine, task: TaskView): boolean {
   )
 }
 
-// --- Finds the task of an earlier import for each line of a crontab. An id is made of the user and the command, and of
-// a number if a file has the same line twice. But a line stays the same job when its blanks change, when an equal line
-// above it is removed, or when its first word no longer counts as an account. So lines and tasks are matched by what
-// they run, the closest first; no task remains beside a new one that does the same.
+// --- Matching crontab lines to the tasks of an earlier import. An ID is derived from the user and the command, plus a
+// counter for duplicate lines. The ID can change although the job is the same: when whitespace changes, when a
+// duplicate above it is removed, or when its first word is no longer parsed as a user. Lines and tasks are therefore
+// matched by command, closest match first, so that no job ends up with two tasks.
 
-/** The compared parts of a line. */
+/** The parts of a crontab line that are used for matching. */
 interface LineJob {
   readonly id: string
   readonly user: string
   readonly command: string
   readonly stdin: string
   readonly schedule: Schedule
-  /** The id that the line had if its first word counted as an account. */
+  /** The ID that the line would have if its first word were parsed as a user name. */
   readonly idWithUser: string | undefined
 }
 
-/** The task of each line, or undefined. Each task goes to one line at most. */
+/** Returns the matching task, or undefined, for each line. A task matches at most one line. */
 function tasksOfLines(
   lines: readonly LineJob[],
   existing: readonly TaskView[],
@@ -336,11 +341,11 @@ const ROUNDS: readonly MatchingRound[] = [
     ofTask: (task: TaskView) => keyOf(parts, task, textOfTask(task)),
   })),
   {
-    // Earlier its account counted as part of the command.
+    // The earlier import parsed the user name as part of the command.
     ofLine: ({ user, command, stdin }) => (user === '' ? undefined : textOf(`${user} ${command}`, stdin)),
     ofTask: textOfTask,
   },
-  // The task was given another command by hand.
+  // The task's command was changed manually.
   { ofLine: ({ id }) => id, ofTask: ({ id }) => id },
   { ofLine: ({ idWithUser }) => idWithUser, ofTask: ({ id }) => id.replace(/-\d+$/, '') },
 ]
@@ -370,26 +375,26 @@ function oneBlankEach(text: string): string {
   return text.split(/\s+/).filter(Boolean).join(' ')
 }
 
-/** A command's first word, and the rest. */
 function firstWordOf(command: string): { first: string; rest: string } {
   const { taken, rest } = words(command, 1)
   return { first: taken[0] ?? '', rest }
 }
 
-/** Long enough to include every change of the clocks. */
+/** More than a year, so that every DST transition is covered. */
 const LOOKED_AHEAD_MS = 400 * DAY_MS
 const STEPS_MAX = 1000
 
 interface Moved {
-  /** The first instant that only one of the schedules has; null: none any more. */
+  /**
+   * The first differing occurrence under the old (`from`) and the new (`to`) schedule. Null if that schedule has ended.
+   */
   readonly from: number | null
   readonly to: number | null
 }
 
 /**
- * The first instant at which a task with a new schedule fires at another time than before. An import reports such
- * lines, also unedited ones: the zone of the machine or a DST rule may have changed. Undefined if both fire at the same
- * instants for more than a year.
+ * Finds the first occurrence at which two schedules differ. An import also checks unedited lines, because the machine's
+ * time zone or the DST policy may have changed. Returns undefined if the schedules agree for more than a year.
  */
 export function movedInstants(before: Schedule, after: Schedule, id: string, now: number): Moved | undefined {
   if (before.kind === 'at' || after.kind === 'at') return undefined
@@ -403,7 +408,8 @@ export function movedInstants(before: Schedule, after: Schedule, id: string, now
     }
     return undefined
   }
-  // More frequent schedules can only differ in the hours after a change of the clocks.
+  // Frequent schedules exhaust `STEPS_MAX` early. Beyond that point they can differ only around DST transitions, which
+  // are checked below.
   const moved = walk(now, now + LOOKED_AHEAD_MS)
   if (moved !== undefined) return moved
   const changes = [before, after].flatMap(each => (each.kind === 'cron' ? clockChanges(each.tz, now) : []))

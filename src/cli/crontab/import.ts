@@ -1,6 +1,6 @@
 /**
- * `carillon import crontab`: compares a crontab with its tasks on the node, and updates those. `carillon up --crontab` does
- * the same with its own node. Only differences are sent: an unchanged task keeps its state.
+ * `carillon import crontab`: updates a node's tasks to match a crontab. `carillon up --crontab` uses the same code for
+ * its own node. Only differences are sent, so an unchanged task keeps its state.
  */
 
 import type { Node } from '../../api/types.ts'
@@ -27,7 +27,7 @@ import { type CrontabChoices, type ReadCrontab, readCrontab } from './read-cront
 
 const CHUNK = 200
 
-/** The node that an import needs: a remote one, or the one of `up`. */
+/** The node methods that an import uses. The target is a remote node or the local node of `carillon up`. */
 type ImportTarget = Pick<RemoteNode, 'tasks' | 'scheduleTasks' | 'cancel'>
 
 interface ComparedPlan extends ImportPlan {
@@ -49,7 +49,7 @@ export async function planFor(
   return { ...plan, existing, ...(doubt === undefined ? {} : { doubt }) }
 }
 
-/** The lines whose instants have changed, whether or not they were edited. */
+/** Lists the lines whose run times have changed, whether or not they were edited. */
 export function movedLines(plan: ImportPlan): { line: number; reason: string }[] {
   return plan.lines.flatMap(({ line, schedule, moved }) => {
     if (moved === undefined) return []
@@ -59,7 +59,7 @@ export function movedLines(plan: ImportPlan): { line: number; reason: string }[]
   })
 }
 
-/** Undefined unless an earlier version ran these commands in the folder of its node. */
+/** Returns a warning if an earlier version ran these commands in the node's working directory. */
 export function folderChange(plan: ImportPlan): string | undefined {
   if (!plan.lines.some(({ isAsCronNow }) => isAsCronNow)) return undefined
   return "Commands now start in HOME with cron's environment variables, instead of in the node's working directory."
@@ -79,12 +79,11 @@ function placeText(at: number | null, schedule: Schedule): string {
 }
 
 interface Imported {
-  /** By id: why the node refused a line of the plan. */
+  /** The node's error message for each rejected task, by ID. */
   readonly failed: ReadonlyMap<string, string>
   readonly removed: ReadonlySet<string>
 }
 
-/** Carries out the plan. */
 export async function carryOut(
   target: ImportTarget,
   plan: ImportPlan,
@@ -116,7 +115,8 @@ export async function importCrontab(
   if (node !== undefined) await checkCommands(context, node, isDryRun)
   const plan = await planFor(node, crontab, context.now)
   const prune = flags.has('--prune')
-  // Without --prune nothing is removed; but what is cut off would be another command.
+  // Without --prune, missing lines are harmless. A truncated line is always rejected, because it would run a different
+  // command.
   if (plan.doubt !== undefined && !flags.has('--force') && (prune || plan.doubt.isCut))
     throw new CliError(
       EXIT.failed,
@@ -138,7 +138,7 @@ export async function importCrontab(
 const NO_COMMANDS =
   'This node does not run shell commands. Start it with `carillon up --commands`, then import again.'
 
-/** A dry run only warns of a node that runs no commands. */
+/** Throws if the node does not run shell commands. A dry run only prints a warning. */
 export async function checkCommands(
   context: CommandContext,
   node: RemoteNode,
@@ -150,7 +150,10 @@ export async function checkCommands(
   context.warn(`carillon: ${NO_COMMANDS}`)
 }
 
-/** A dry run needs no node, unless one is named. `what` is compared with it: 'the file'. */
+/**
+ * Finds a node for a dry run. An unreachable node is an error only if a flag names it. `what` names the input in the
+ * warning, such as 'the file'.
+ */
 export async function nodeIfAny(context: CommandContext, what: string): Promise<RemoteNode | undefined> {
   try {
     const node = await findNode(context)
@@ -167,7 +170,7 @@ export async function nodeIfAny(context: CommandContext, what: string): Promise<
   }
 }
 
-/** All lines of the file that make no task, with the reasons. */
+/** Lists the lines that do not become tasks, with the reason for each. */
 function notTaken(crontab: ReadCrontab): { line: number; reason: string }[] {
   const reboots = crontab.reboots.map(({ line }) => ({
     line,
@@ -268,7 +271,10 @@ export function summary(plan: ImportPlan, done: Imported, refused: number, isDry
   return `${isDryRun ? 'Dry run, nothing was changed: ' : ''}${parts.join(', ')}`
 }
 
-/** The node of this process as a target. Its schedule() rejects with the first refusal; this one reports each. */
+/**
+ * Adapts this process's node to `ImportTarget`. Tasks are scheduled individually, because a batch `schedule()` reports
+ * only the first rejection.
+ */
 export function ownTarget(node: Pick<Node, 'tasks' | 'schedule' | 'cancel'>): ImportTarget {
   const one = async (task: object): Promise<RemoteAnswer> => {
     try {

@@ -1,6 +1,6 @@
 /**
- * Reads a crontab file as this machine's cron would: in its zone, and in the form of its folder. A damaged file is refused
- * as a whole, so that no task is made from a part of it, and none removed.
+ * Reads a crontab as this machine's cron would: in the local time zone, and in the format that its directory implies. A
+ * damaged file is rejected entirely, so that partial content never creates or removes tasks.
  */
 
 import { hostname } from 'node:os'
@@ -15,7 +15,7 @@ import { type CommandContext, faultOf } from '../context.ts'
 import type { Flags } from '../flags.ts'
 import { importName, nameOnMachine, type Wanted, wantedOf } from './import-plan.ts'
 
-/** The file can't be read, or is no text: its tasks stay as they are. */
+/** Thrown if the file is unreadable or is not text. The crontab's existing tasks stay unchanged. */
 export class CrontabDamaged extends CliError {
   constructor(message: string) {
     super(EXIT.usage, 'INVALID', message)
@@ -28,13 +28,16 @@ export interface ReadCrontab extends Wanted {
   readonly name: string
   readonly form: CrontabForm
   readonly warnings: Crontab['warnings']
-  /** The last line, if no line break follows it. */
+  /** The number of the last line, if that line does not end with a newline. */
   readonly openLine: number | undefined
-  /** The texts of the refused lines. */
+  /** The text of each rejected line. */
   readonly refusedTexts: readonly string[]
-  /** Of the machine that alone runs its lines. */
+  /** The worker label that restricts the tasks to one machine. */
   readonly label: string | undefined
-  /** The commands that may run: those of its lines, and those that tasks of refused lines may have. */
+  /**
+   * The command allowlist. It covers the valid lines and the possible commands of rejected lines, whose tasks are
+   * retained.
+   */
   readonly commands: readonly string[]
 }
 
@@ -42,11 +45,11 @@ export interface CrontabChoices {
   readonly name?: string | undefined
   readonly tz?: string | undefined
   readonly form?: 'auto' | CrontabForm | undefined
-  /** Its lines run on this machine alone. */
+  /** If set, only the machine with this name runs the crontab. */
   readonly machine?: string | undefined
 }
 
-/** By which the tasks of the file are known. */
+/** Returns the import name, which appears in the IDs and the tag of the file's tasks. */
 export function crontabName(
   path: string,
   { name: given = importName(path), machine }: CrontabChoices,
@@ -56,7 +59,7 @@ export function crontabName(
   return machine === undefined ? given : nameOnMachine(given, machine)
 }
 
-/** Rejects with CrontabDamaged if the file is no text that can be read. */
+/** Rejects with `CrontabDamaged` if the file is unreadable or is not text. */
 export async function readCrontab(
   context: CommandContext,
   path: string,
@@ -112,8 +115,8 @@ function parse(text: string, options: { form: 'auto' | CrontabForm; tz: string }
 }
 
 /**
- * The form of a crontab by its path: cron decides by the folder whether a file has a user column. Undefined for any
- * other path. Copies of such folders count as well (`backup/etc/cron.d/php`).
+ * Infers from the directory whether the crontab has a user column, as cron does. Copies such as `backup/etc/cron.d/php`
+ * are recognized too. Returns undefined for other paths.
  */
 function formByPath(path: string): CrontabForm | undefined {
   if (path === '-') return undefined
@@ -128,10 +131,7 @@ function formByPath(path: string): CrontabForm | undefined {
   return undefined
 }
 
-/**
- * A warning for the first line that depends on the machine's zone, if that is unknown: one above each CRON_TZ, or below an
- * empty one.
- */
+/** If the machine's time zone is unknown, returns a warning for the first cron line that has no CRON_TZ in effect. */
 function zoneRemark({ world }: CommandContext, { entries, variables }: Crontab): Crontab['warnings'] {
   if (world.zoneDoubt === undefined) return []
   const zones = variables.filter(({ name }) => name === 'CRON_TZ')
@@ -152,13 +152,13 @@ function userRemark({ entries }: Crontab): Crontab['warnings'] {
   return [{ line: first.line, text: '', reason }]
 }
 
-/** Five fields, one too many, and an account. */
+/** Covers five schedule fields, a surplus field and a user name before the command. */
 const ENDS_MAX = 8
 
 /**
- * The possible commands of a refused line. It keeps its earlier task, which may be due before the tasks are compared with
- * the file, and whose command is one of the ends of the line. An end with a star is left out, as it would allow every
- * command that begins like it.
+ * Returns the suffixes of a rejected line, one of which is its command. The line's existing task is retained and may
+ * become due before tasks are compared with the file, so its command must be allowed. A line that ends with `*` yields
+ * nothing, because the allowlist would read it as a wildcard.
  */
 function endsOf(text: string): string[] {
   const [head = ''] = text.split(/(?<!\\)%/)
@@ -167,14 +167,14 @@ function endsOf(text: string): string[] {
   return line.endsWith('*') ? [] : starts.map(({ index }) => line.slice(index))
 }
 
-// --- Crontabs of one machine (`carillon up --crontab-here`). In a mesh a crontab belongs to all nodes: each of them
-// may have the same file, and every line runs once. Those of `--crontab-here` have a name and a label of their machine,
-// so that others may have other files of that name.
+// --- Per-machine crontabs (`carillon up --crontab-here`). Normally all nodes of a mesh may load the same crontab, and
+// each line runs once. With `--crontab-here`, the import name and the label include the machine name, so that other
+// machines can have different files with the same name.
 
-/** The label has room for no more. */
+/** A longer machine name would not fit in a worker label. */
 const LENGTH_MAX = 40
 
-/** Undefined: the crontabs belong to the whole mesh. */
+/** Returns the machine name for `--crontab-here`, or undefined if the crontabs belong to the whole mesh. */
 export function machineOf(flags: Flags): string | undefined {
   const crontabHere = flags.value('--crontab-here') as true | string | undefined
   if (crontabHere === undefined) return undefined
@@ -191,7 +191,7 @@ function machineLabel(machine: string): string {
   return `machine-${machine}`
 }
 
-/** Those of a node, as an option of createNode. */
+/** Builds the `labels` option of `createNode()`. */
 export function labelsOf(
   given: readonly string[] = [],
   machine?: string,

@@ -1,6 +1,7 @@
 /**
- * `carillon init`: a small project, made of the package's folder `templates`. It gets this very Carillon as a tarball of its own: so it
- * installs wherever it is copied, as in the build of an image, and takes no package of that name from a registry.
+ * `carillon init`: creates a starter project from the `templates` directory. The running Carillon version is vendored
+ * as a tarball. The project therefore installs anywhere, including in an image build, and never fetches a package named
+ * `carillon` from a registry.
  */
 
 import { spawn } from 'node:child_process'
@@ -16,14 +17,14 @@ import { type CommandContext, shellWord, unreadable } from '../context.ts'
 
 const PACKAGE = fileURLToPath(new URL('../../../', import.meta.url))
 const TARBALL = `carillon-${VERSION}.tgz`
-/** npm leaves such files out of a package, or obeys them: the templates have them without their dot. */
+/** npm omits or interprets these dotfiles when packing, so the templates store them without the dot. */
 const DOTTED = ['gitignore', 'dockerignore']
 
 export async function init(context: CommandContext, [folder = '.']: readonly string[]): Promise<number> {
   const { flags } = context
   const spec = flags.text('--package')
   await checkEmpty(folder)
-  // First what may fail, so that no half of a project is left.
+  // Prepare the tarball first, so that a failure leaves no partial project behind.
   const tarball = await tarballOf(spec)
   await mkdir(join(folder, 'vendor'), { recursive: true }).catch((error: Error) =>
     Promise.reject(wrongUse(`Cannot write to ${folder}: ${error.message}`)),
@@ -52,7 +53,7 @@ ${first.map(line => `  ${line}\n`).join('')}  npm start                   start 
   return EXIT.done
 }
 
-/** A repository that was just made counts as empty. */
+/** A directory that contains only `.git` counts as empty. */
 async function checkEmpty(folder: string): Promise<void> {
   const names = await readdir(folder).catch((error: NodeJS.ErrnoException) =>
     error.code === 'ENOENT'
@@ -72,7 +73,7 @@ function manifestOf(folder: string, carillon: string): object {
     .replace(/[^a-z0-9]+/g, '-')
     .replace(/^-|-$/g, '')
   return {
-    // A package can't depend on one of its own name.
+    // A package cannot depend on a package with the same name.
     name: name === '' || name === 'carillon' ? 'jobs' : name,
     private: true,
     type: 'module',
@@ -83,7 +84,10 @@ function manifestOf(folder: string, carillon: string): object {
   }
 }
 
-/** Undefined: npm fetches it. A path would mean another file from within the project, and none in the build of an image. */
+/**
+ * Returns the tarball to vendor, or undefined if npm should fetch the package. A local tarball is copied, because its
+ * path would not resolve from the project or in an image build.
+ */
 async function tarballOf(
   spec: string | undefined,
 ): Promise<{ readonly name: string; readonly bytes: Buffer } | undefined> {
@@ -94,7 +98,10 @@ async function tarballOf(
   return { name: basename(path), bytes }
 }
 
-/** This package as npm packs it; of a copy without scripts, as those would build it from a source that is not there. */
+/**
+ * Runs `npm pack` on a copy of this package. The copy has no scripts, because they would try to rebuild from sources
+ * that are not shipped.
+ */
 async function packed(): Promise<Buffer> {
   if (!existsSync(join(PACKAGE, 'dist', 'index.js')))
     throw new CliError(
@@ -125,7 +132,7 @@ function npm(words: readonly string[], cwd: string, advice: string): Promise<voi
   const { promise, resolve: done, reject } = Promise.withResolvers<void>()
   const fail = (why: string): void =>
     reject(new CliError(EXIT.failed, 'UNSUPPORTED', `\`npm ${words.join(' ')}\` failed (${why})${advice}`))
-  // On Windows npm is a script of the shell.
+  // On Windows, npm is a batch script and needs a shell.
   const shell = process.platform === 'win32'
   spawn('npm', [...words, '--loglevel=error'], { cwd, shell, stdio: ['ignore', 'ignore', 'inherit'] })
     .once('error', error => fail(error.message))

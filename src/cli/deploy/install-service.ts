@@ -1,6 +1,7 @@
 /**
- * `carillon install-service`: writes a unit of systemd that runs `carillon up` with the given flags, in this folder and with this Node. It starts
- * nothing. Everybody on the machine can read a unit, so secrets go into a file of variables beside it.
+ * `carillon install-service`: writes a systemd unit that runs `carillon up` with the given flags, the current directory
+ * and the current Node.js binary. The command does not start the service. Unit files are world-readable, so secrets
+ * belong in a separate environment file.
  */
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
@@ -18,10 +19,13 @@ const UNITS = '/etc/systemd/system'
 const OWN: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
 const KEYS = 'encryption-keys'
 const GRACE_MS = 10_000
-/** For what follows the grace: commands get 5 s to end, and a mesh as much to take what was written. */
+/** Extra shutdown time after the grace period. Shell commands get 5 s to exit, and replication gets another 5 s. */
 const CLOSE_S = 20
 
-/** Not MemoryDenyWriteExecute: V8 compiles. AF_NETLINK tells a node the addresses of its machine. */
+/**
+ * MemoryDenyWriteExecute is omitted because it breaks V8's JIT compiler. AF_NETLINK is needed to list the machine's
+ * addresses.
+ */
 const HARDENING = `UMask=0077
 NoNewPrivileges=yes
 CapabilityBoundingSet=
@@ -55,7 +59,7 @@ export async function installService(context: CommandContext): Promise<number> {
   const user = flags.text('--user')
   if (user !== undefined && !/^\w[\w.-]*$/.test(user))
     throw wrongUse(`--user is '${user}'. Expected the name of a user account.`)
-  // A unit with such flags would fail at each start.
+  // Validate the flags now, because invalid flags would make the service fail on every start.
   checkUpFlags(flags)
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
     throw wrongUse(
@@ -101,7 +105,7 @@ export async function installService(context: CommandContext): Promise<number> {
 function unitOf(flags: Flags, name: string, program: readonly string[]): string {
   const user = flags.text('--user')
   const command = [...program, 'up', ...upWords(flags)].map(word => quoted(word).replaceAll('$', '$$$$'))
-  // Only root need read the keys: systemd hands the service a copy.
+  // systemd passes the keys to the service as a credential, so only root needs access to the file.
   const keys = flags.text('--encryption-keys')
   if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS}`)
   const stopS = Math.ceil((flags.duration('--grace') ?? GRACE_MS) / 1000) + CLOSE_S
@@ -110,7 +114,7 @@ function unitOf(flags: Flags, name: string, program: readonly string[]): string 
     'NotifyAccess=all',
     `WorkingDirectory=${plain(process.cwd())}`,
     `ExecStart=${command.join(' ')}`,
-    // SIGHUP ends a node that has no crontab.
+    // Offer reloading only with a crontab. Without one, SIGHUP stops the node.
     ...(flags.has('--crontab') ? ["ExecReload=/bin/sh -c 'kill -HUP $MAINPID'"] : []),
     `StateDirectory=${name}`,
     'StateDirectoryMode=0700',
@@ -146,14 +150,14 @@ WantedBy=multi-user.target
 `
 }
 
-/** `--flag=value` is one word, whatever the value begins with. */
+/** Returns the arguments for `carillon up`. The `--flag=value` form also works for values that start with a dash. */
 function upWords({ given }: Flags): string[] {
   return [...given]
     .filter(([flag]) => !OWN.includes(flag) && flag !== '--encryption-keys')
     .flatMap(([flag, value]) => [value ?? []].flat().map(each => (each === true ? flag : `${flag}=${each}`)))
 }
 
-/** The files that the node itself reads at its start; rejects if one is not there. */
+/** Returns the files that the node reads at startup. Rejects if a file is missing. */
 async function filesOf(flags: Flags): Promise<string[]> {
   const files: string[] = []
   for (const flag of ['--handlers', '--crontab', '--http-cert', '--http-key', '--encryption-keys'] as const)
@@ -192,7 +196,7 @@ function mainFile(): string {
   return fileURLToPath(new URL(`../main${extname(import.meta.url)}`, import.meta.url))
 }
 
-/** True if an account without rights of its own can't read it. */
+/** Returns true if an unprivileged user cannot read the path. */
 function isClosed(path: string): boolean {
   const real = realpathSync(path)
   for (let folder = real; folder !== dirname(folder); folder = dirname(folder))
@@ -200,7 +204,7 @@ function isClosed(path: string): boolean {
   return (statSync(real).mode & 0o004) === 0
 }
 
-/** A value of a unit: `%` begins a specifier there, and a line break another setting. */
+/** Escapes a value for a unit file, where `%` starts a specifier and a newline starts another setting. */
 function plain(text: string): string {
   if (/\p{Cc}/u.test(text))
     throw wrongUse(

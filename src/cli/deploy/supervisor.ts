@@ -1,13 +1,16 @@
 /**
- * Tells whoever started `carillon up` that it takes work: systemd (`Type=notify`) or PM2 (`wait_ready`). systemd listens at a datagram socket,
- * which Node can't write to, so its own program does that; the unit allows it by `NotifyAccess=all`.
+ * Notifies systemd (`Type=notify`) or PM2 (`wait_ready`) that `carillon up` is ready. Node.js cannot write to systemd's
+ * Unix datagram socket, so `systemd-notify` sends the message. The unit permits this with `NotifyAccess=all`.
  */
 
 import { execFile } from 'node:child_process'
 
 const NOTIFY_MS_MAX = 30_000
 
-/** Returns what says it. To be called before anything is started: a command that inherited the socket could speak for the service. */
+/**
+ * Returns a function that reports readiness. Call this before starting any child process, because a child that inherits
+ * NOTIFY_SOCKET could send notifications on behalf of the service.
+ */
 export function takeSupervisor(warn: (text: string) => void): () => void {
   const { NOTIFY_SOCKET, wait_ready } = process.env
   delete process.env.NOTIFY_SOCKET

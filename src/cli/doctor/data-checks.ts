@@ -1,4 +1,4 @@
-/** The data directory, and the node that has it open, if one does. */
+/** The `carillon doctor` checks of the data directory: permissions, integrity and whether a node is using it. */
 
 import { readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
@@ -9,13 +9,13 @@ import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
 interface DataChecked {
   readonly findings: readonly Finding[]
-  /** A process has it open. */
+  /** True if a process has the directory open. */
   readonly isInUse: boolean
-  /** This user may write there as the node does. */
+  /** True if the current user owns the directory and can safely write to it. */
   readonly mayWrite: boolean
 }
 
-/** Others than their owner could run commands with the first, and join the mesh with the last. */
+/** Files that only their owner should read. They would let other users run commands or join the mesh. */
 const SECRETS = ['TOKEN', 'HTTP', 'METRICS_TOKEN', 'MESH_SECRET', 'NODE_KEY']
 
 export async function data({ world }: CommandContext, directory: string): Promise<DataChecked> {
@@ -45,7 +45,7 @@ export async function data({ world }: CommandContext, directory: string): Promis
     return { findings: [ok('data', text), ...loose], isInUse: true, mayWrite: isOwner }
   }
   if (!isOwner) {
-    // A start as another user would leave files that the node can't open.
+    // Opening the store as another user would create files that the node cannot open.
     const text = `${directory} is not in use, but its tasks were not checked because it belongs to another user`
     return closed(unknown('data', text, 'Run this command as the user that runs the node.'))
   }

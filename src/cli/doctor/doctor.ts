@@ -1,4 +1,4 @@
-/** `carillon doctor`: looks at all that a node needs, and says for each what is wrong and what to do. */
+/** `carillon doctor`: checks everything that a node needs, and reports each problem with a remedy. */
 
 import { printable } from '../../lib/text.ts'
 import { EXIT } from '../arguments.ts'
@@ -9,7 +9,7 @@ import { type Finding, failure, unknown } from './finding.ts'
 import { clock, disk, environment, port } from './machine-checks.ts'
 import { clocks, hanging, peers, work } from './node-checks.ts'
 
-/** What `carillon up` takes without these flags. */
+/** The default HTTP address of `carillon up`. */
 const HTTP = '127.0.0.1:7410'
 
 export async function doctor(context: CommandContext): Promise<number> {
@@ -43,7 +43,7 @@ export async function doctor(context: CommandContext): Promise<number> {
   return findings.some(({ state }) => state === 'failure') ? EXIT.failed : EXIT.done
 }
 
-/** The forms that `carillon up` takes: a port alone, or a host alone. */
+/** Expands the short forms that `carillon up` accepts, a bare port or a bare host, to `host:port`. */
 function addressOf(text: string, port?: number): string {
   if (/^:?\d{1,5}$/.test(text)) return `127.0.0.1:${text.replace(':', '')}`
   return port === undefined || /:\d+$/.test(text) ? text : `${text}:${port}`

@@ -1,11 +1,11 @@
-/** What `carillon doctor` says of one thing that it has looked at. */
+/** The result of one `carillon doctor` check. */
 
 export interface Finding {
   readonly check: 'environment' | 'data' | 'disk' | 'ports' | 'clock' | 'work' | 'peers'
-  /** `unknown`: it could not be looked at, which is no fault by itself. */
+  /** `unknown` means that the check could not run, which does not count as a failure. */
   readonly state: 'ok' | 'warning' | 'failure' | 'unknown'
   readonly text: string
-  /** What to do. */
+  /** The suggested remedy. */
   readonly advice?: string
 }
 

@@ -1,4 +1,4 @@
-/** The machine, whether a node runs on it or not: Node, limits, the disk, ports, the clock. */
+/** The `carillon doctor` checks that need no running node: Node.js, resource limits, disk, ports and clock. */
 
 import { randomUUID } from 'node:crypto'
 import { open, readFile, rm, statfs } from 'node:fs/promises'
@@ -10,15 +10,15 @@ import type { CommandContext } from '../context.ts'
 import { bytesText } from '../texts.ts'
 import { type Finding, failure, ok, unknown, warning } from './finding.ts'
 
-/** Each connection and each table of the store is a file. */
+/** Every connection and every table file of the store uses a file descriptor. */
 const FILES_MIN = 4096
 const THREADS_MIN = 4
 const FREE_BYTES_MIN = 128 * 2 ** 20
 const FREE_SHARE_LOW = 0.05
 const SYNCS = 10
-/** Each task that is awaited by itself waits for a sync. */
+/** Slow fsyncs matter because each individually awaited `schedule()` call waits for one. */
 const SYNC_MS_SLOW = 50
-/** File systems of a network, by their type in statfs(2): locks and syncs are not what they are on a disk. */
+/** Network file systems by their statfs(2) type. Their locks and fsync are less reliable than those of a local disk. */
 const NETWORK_TYPES: Readonly<Record<number, string>> = {
   26985: 'NFS',
   4283649346: 'SMB',
@@ -26,7 +26,7 @@ const NETWORK_TYPES: Readonly<Record<number, string>> = {
   20859: 'SMB',
   16914839: '9p',
 }
-/** When this was written: no clock is right that shows less. */
+/** A date that is known to be in the past. A system clock that shows an earlier time is wrong. */
 const BUILT_AT = Date.UTC(2026, 0, 1)
 
 export async function environment({ world }: CommandContext): Promise<Finding[]> {
@@ -74,7 +74,7 @@ export function clock({ world, zone }: CommandContext): Finding[] {
   return findings
 }
 
-/** The disk of a directory that may not be there yet. `mayWrite`: how fast it syncs is tried there. */
+/** Checks the disk of a directory, which need not exist yet. With `mayWrite`, also measures fsync latency there. */
 export async function disk(directory: string, mayWrite: boolean): Promise<Finding[]> {
   const path = await existing(resolve(directory))
   const { type, bavail, blocks, bsize, files, ffree } = await statfs(path)
@@ -141,7 +141,7 @@ async function syncs(path: string): Promise<Finding> {
       )
 }
 
-/** What lets the node write to its directory, by the code of the error. */
+/** Returns the remedy for a write error with this errno code. */
 export function adviceToWrite(code: string | undefined): string {
   if (code === 'ENOSPC') return 'The disk is full. Free some space or inodes.'
   if (code === 'EDQUOT') return 'Free some space, or raise the quota of the user that runs the node.'
@@ -151,7 +151,7 @@ export function adviceToWrite(code: string | undefined): string {
   return 'Check the disk for errors, or choose a directory on another disk with --data.'
 }
 
-/** The directory itself, or the first one above that is there. */
+/** Returns the path if it exists, or else its nearest existing ancestor. */
 async function existing(path: string): Promise<string> {
   const isThere = await statfs(path).then(
     () => true,
@@ -160,7 +160,7 @@ async function existing(path: string): Promise<string> {
   return isThere || dirname(path) === path ? path : existing(dirname(path))
 }
 
-/** Whether a node could listen there. */
+/** Checks whether a node could listen on the address. */
 export async function port(flag: string, address: string): Promise<Finding> {
   const { host, port } = parseAddress(address, flag)
   const error = await tryToListen({ host, port })

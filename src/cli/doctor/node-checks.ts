@@ -1,4 +1,4 @@
-/** What a running node says of itself and its mesh. */
+/** The `carillon doctor` checks that are based on the status of a running node and its mesh. */
 
 import { nodeText, printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
@@ -12,10 +12,10 @@ import { lengthText, timeText } from '../texts.ts'
 import { type Finding, failure, ok, warning } from './finding.ts'
 
 const LATE_MS = 10_000
-/** In a mesh of two stores one copy is enough. */
+/** A two-member mesh acknowledges writes with a single replica. */
 const PAIR = 2
 
-/** Runs that hang or are held are the first thing to look at, and what waits for them. */
+/** Reports runs that hang or are blocked by a replay mismatch. These findings are listed first. */
 export function hanging(status: StatusView, zone: string): Finding[] {
   const clock = (at: number): string => timeText(at, status.now, zone)
   const hangs = (status.hanging ?? []).map(each => {
@@ -130,7 +130,7 @@ export function peers(mesh: MeshView): Finding[] {
   return [ok('peers', `${counted(stores.length, 'member')}, all live${pair}`)]
 }
 
-/** The clocks of nodes against that of the asked one, and that one's against this machine's, which may be another. */
+/** Compares each member's clock with the queried node's clock, and that clock with this machine's. */
 export function clocks({ mesh, now }: StatusView, here: number): Finding[] {
   const findings: Finding[] = []
   for (const { node, name, skewMs } of mesh?.stores ?? []) {

@@ -1,4 +1,7 @@
-/** The jobs of Agenda, from what mongoexport writes of its collection: a document on each line, or an array. The name of a job is that of its handler. */
+/**
+ * Imports Agenda jobs from mongoexport output, which has one document per line or an array. The job name becomes the
+ * handler name.
+ */
 
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -42,7 +45,8 @@ export const readAgenda: Importer = async (context, files, reading) => {
         ended++
         continue
       }
-      // `every` keeps one job of a name; `repeatEvery` any number.
+      // Agenda's `every()` creates one job per name, but `repeatEvery()` can create many, which need their ID to be
+      // unique.
       const own =
         fields.choice('type', ['single', 'normal']) === 'single' && isRepeated ? name : `${name}:${id}`
       reading.take({ from, name: name === '' ? (id ?? '') : own }, () => {
@@ -113,7 +117,7 @@ function repeatOf(
   return { ...shared, every, anchor: new Date((nextAt ?? 0) % every).toISOString() }
 }
 
-/** `3 days and 4 hours`, `one minute`, or milliseconds; a month has 30 days. Undefined if it is none. */
+/** Parses `3 days and 4 hours`, `one minute` or milliseconds. A month has 30 days. Returns undefined for other text. */
 function intervalOf(text: string): number | undefined {
   if (/^[1-9]\d*$/.test(text)) return Number(text)
   let [ms, count]: [number, number | undefined] = [0, undefined]
@@ -127,7 +131,7 @@ function intervalOf(text: string): number | undefined {
   return ms >= 1 && count === undefined ? Math.round(ms) : undefined
 }
 
-/** The pattern for `3:30pm`, `at 15:30`, `noon`. */
+/** Converts a time such as `3:30pm`, `at 15:30` or `noon` to a daily cron pattern. */
 function dailyAt(text: string): string {
   const plain = text.toLowerCase().replace('noon', '12pm').replace('midnight', '12am')
   const [, hour, minute = '0', half] = /^\s*(?:at\s+)?(\d\d?)(?::(\d\d))?\s*(am|pm)?\s*$/.exec(plain) ?? []

@@ -1,6 +1,6 @@
 /**
- * Job schedulers, repeatable jobs and waiting jobs of BullMQ, read from its Redis without BullMQ, whose calls for listing them also tidy up. The name
- * of a job is that of its handler.
+ * Imports BullMQ job schedulers, repeatable jobs and waiting jobs. Redis is read directly, because BullMQ's listing
+ * calls also modify data. The job name becomes the handler name.
  */
 
 import { type RedisReader, readRedis } from '../../adapters/stores/databases/foreign-data.ts'
@@ -20,9 +20,9 @@ interface Job {
   readonly at: number
 }
 
-/** The score of a delayed job is its instant, with 12 bits for the order within a millisecond. */
+/** A delayed job's score is its due time, followed by 12 bits that order jobs within a millisecond. */
 const SCORES_PER_MS = 4096
-/** As BullMQ stores them. */
+/** The abbreviated option names that BullMQ stores in Redis. */
 const SHORT_OPTIONS: Hash = {
   de: 'deduplication',
   kl: 'keepLogs',
@@ -32,7 +32,7 @@ const SHORT_OPTIONS: Hash = {
   idof: 'ignoreDependencyOnFailure',
   rdof: 'removeDependencyOnFailure',
 }
-/** Fields of a job that record its past, or that repeat one of its options. */
+/** Job fields that record history or duplicate an option. */
 const JOB_HISTORY =
   'timestamp delay progress processedOn finishedOn failedReason stacktrace returnvalue ats stc pb rjk nrjid parent'.split(
     ' ',
@@ -109,9 +109,9 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
       if (flags.has('--schedules-only')) continue
       const scores = new Map<string | undefined, number>(repeats.map(({ value, score }) => [value, score]))
       for (const job of jobs) {
-        // The next job of a scheduler is the next run of its task.
+        // Skip a scheduler's next job, because the imported recurring task covers that run.
         if (scores.has(job.hash.rjk) && job.id.endsWith(`:${scores.get(job.hash.rjk)}`)) continue
-        // Ids begin anew in a queue that was emptied.
+        // Include the timestamp, because job IDs restart after a queue is obliterated.
         const name = `${queue}:${job.id}:${job.hash.timestamp}`
         reading.take({ from, name }, () => inQueue(jobOf(job)))
       }
@@ -144,7 +144,7 @@ async function reportOtherJobs(
 
 async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
   const instants = new Map<string, number | undefined>()
-  // Jobs go from delayed to waiting, so in this order none is missed on its way.
+  // Jobs move from delayed to waiting, so reading in that order cannot miss a job in transit.
   for (const { value, score } of await redis.scores(`${base}delayed`))
     instants.set(value, Math.floor(score / SCORES_PER_MS))
   for (const { value } of await redis.scores(`${base}prioritized`)) instants.set(value, undefined)
@@ -156,18 +156,21 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
       return { id, hash, at: at ?? Number(hash.timestamp) }
     }),
   )
-  // Markers in the lists are no jobs.
+  // The lists also contain markers, which have no job hash.
   return jobs.filter(({ hash }) => Object.keys(hash).length > 0).sort((a, b) => a.at - b.at)
 }
 
-/** Before version 5.10 the key was all: `name:id:endDate:tz:pattern`. */
+/** Before BullMQ 5.10, all settings were encoded in the key as `name:id:endDate:tz:pattern`. */
 function fieldsOfKey(key: string): Hash {
   const [, name, endDate = '', tz = '', when = ''] = /^(.*):[^:]*:(\d*):([^:]*):([^:]+)$/.exec(key) ?? []
   if (name === undefined) throw new NotTaken("The job scheduler's settings are missing from Redis.")
   return { name, endDate, tz, [/^\d+$/.test(when) ? 'every' : 'pattern']: when }
 }
 
-/** `next`: the job that it has made for its next instant; repeatable jobs have their data and options only there. */
+/**
+ * `next` is the job queued for the scheduler's next occurrence. Repeatable jobs store their data and options only
+ * there.
+ */
 function schedulerOf(
   hash: Hash,
   nextAt: number,
@@ -201,7 +204,7 @@ function schedulerOf(
       name: handlerOf(fields, 'name'),
       payload: jsonOf(hash.data ?? next?.hash.data) ?? {},
       ...(every !== undefined && { every, anchor: new Date(nextAt % every).toISOString() }),
-      // A pattern fires after its startDate, not at it.
+      // BullMQ treats the `startDate` of a cron pattern as exclusive.
       start: start === undefined || every !== undefined ? start : start + 1,
       ...(max === undefined || max > 0 ? { max, end } : { end: 0 }),
       ...policyOf(fields.at('opts'), 0),
@@ -230,7 +233,7 @@ function jobOf({ hash, at }: Job): Draft {
   }
 }
 
-/** `priority`: that of the job now. */
+/** Expands the stored options. `priority` is the job's current priority, which overrides the original option. */
 function optionsOf(stored: unknown, priority?: string): object {
   const entries = Object.entries(isObject(stored) ? stored : {})
   const options = Object.fromEntries(entries.map(([name, value]) => [SHORT_OPTIONS[name] ?? name, value]))
@@ -262,7 +265,7 @@ function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'ret
   if (kind === 'exponential' && max > 1 && delay * 2 ** (attemptsMade + max - 2) > maxDelay)
     backoff.remark('delay', 'is capped at one day in Carillon')
   return {
-    // BullMQ takes the lower number first, and jobs without one before all.
+    // In BullMQ, lower numbers run first, and jobs without a priority precede all others.
     priority: priorityOf(options, -(options.number('priority') ?? 0)),
     retry: max > 1 && {
       kind,

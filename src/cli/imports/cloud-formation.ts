@@ -1,13 +1,13 @@
 /**
- * Fills in a template of CloudFormation, SAM or the Serverless Framework, as far as the file itself says: parameters have their defaults. What only a
- * deployment knows stays in the text as `${expression}`.
+ * Resolves the variables in a CloudFormation, SAM or Serverless Framework template, using only the file itself.
+ * Parameters take their defaults. Values that are known only at deployment remain as `${expression}`.
  */
 
 import { isObject } from '../../lib/json.ts'
 import { exactNumber, stringifyExact } from './json.ts'
 import { isOpen } from './terraform.ts'
 
-/** Variables that stand for each other end here. */
+/** Stops the expansion of variables that refer to each other. */
 const DEPTH_MAX = 8
 
 export function filledIn(template: unknown): unknown {
@@ -19,7 +19,7 @@ export function filledIn(template: unknown): unknown {
     return textOr(isKey ? undefined : at('Parameters', name, 'Default'), `\${${name}}`)
   }
 
-  /** `${self:custom.rate}`, `${opt:stage, 'dev'}`. */
+  /** Resolves a Serverless variable such as `${self:custom.rate}` or `${opt:stage, 'dev'}`. */
   const variable = (expression: string, depth: number): unknown => {
     for (const choice of expression.split(/,(?=(?:[^'"]*['"][^'"]*['"])*[^'"]*$)/).map(each => each.trim())) {
       if (/^['"]/.test(choice)) return choice.slice(1, -1)

@@ -24,7 +24,7 @@ export interface Stack {
   readonly value: unknown
 }
 
-/** Terraform loads these variable files without being asked, in this order and before any other. */
+/** Terraform loads these variable files automatically, in this order and before all others. */
 const AUTOMATIC = [/^terraform\.tfvars(?:\.json)?$/, /\.auto\.tfvars(?:\.json)?$/]
 const OVERRIDE = /(?:^|_)override\.tf(?:\.json)?$/
 const FORMAT: DocumentFormat = {

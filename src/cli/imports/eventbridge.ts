@@ -1,7 +1,7 @@
 /**
- * Schedules and rules of EventBridge, wherever they are written: in Terraform, CloudFormation, SAM, the Serverless Framework, or by the aws command.
- * These spell the same fields in their own ways and places, so a schedule is any object that has an expression. Its target becomes the name of a
- * handler, and its input the payload.
+ * Imports EventBridge schedules and rules from Terraform, CloudFormation, SAM, the Serverless Framework or AWS CLI
+ * output. These formats name and nest the same fields differently, so any object with a schedule expression counts as a
+ * schedule. Its target becomes the handler name, and its input becomes the payload.
  */
 
 import { dirname, resolve } from 'node:path'
@@ -16,7 +16,7 @@ import { isOpen, isVariableFile } from './terraform.ts'
 
 interface Found {
   readonly from: string
-  /** The names that lead to its object, without the indexes of lists. */
+  /** The keys that lead to the schedule's object, without list indexes. */
   readonly path: readonly string[]
   /** The objects that enclose `object`, outermost first. */
   readonly parents: readonly unknown[]
@@ -24,16 +24,16 @@ interface Found {
   /** The field with the expression. */
   readonly key: string
   readonly expression: string
-  /** Of its resource, if that says one. */
+  /** The type of the enclosing resource, if declared. */
   readonly type: string | undefined
 }
 
 const EXPRESSION = /^\s*(cron|rate|at)\s*\((.*)\)\s*$/s
 const IS_OURS =
   /^(?:aws_scheduler_schedule|awscc_(?:scheduler|events)_\w+|aws_cloudwatch_event_rule|AWS::(?:Events::Rule|Scheduler::Schedule)|Schedule(?:V2)?)$/
-/** Places of values, which a schedule may refer to. */
+/** Top-level sections that define values, as opposed to resources. */
 const VALUES = ['variable', 'locals', 'output', 'Parameters', 'Mappings', 'Outputs', 'custom', 'params']
-/** Names on the way to a schedule that are not its own. */
+/** Structural keys that are skipped when a schedule's name is derived from its path. */
 const FILLERS = [
   'Properties',
   'events',
@@ -155,7 +155,10 @@ function nameOf({ object, path, key }: Found): string {
   return group === 'default' || isOpen(group) ? own : `${group}:${own}`
 }
 
-/** A task is made for each. Terraform has the targets of a rule as resources of their own. */
+/**
+ * Returns a schedule's targets, each of which becomes a task. Terraform declares a rule's targets as separate
+ * resources.
+ */
 function targetsOf({ object, path, parents }: Found, documents: readonly unknown[]): unknown[] {
   const fields = new Fields(object)
   // The EventBridge module for Terraform lists targets under the name of their rule.
@@ -302,7 +305,10 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
   return { ...bounds, every: Number(count) * unitMs }
 }
 
-/** The name of the function, queue or state machine: in its address, in the reference to it, or of the resource whose event the schedule is. */
+/**
+ * Derives the target's name from its ARN, from a reference to it, or from the resource that declares the schedule as an
+ * event.
+ */
 function handlerName(arn: string | undefined, path: readonly string[]): string | undefined {
   if (arn === undefined) {
     const events = path.findIndex(name => /^events$/i.test(name))
@@ -323,7 +329,7 @@ function payloadOf(target: Fields): unknown {
   try {
     return typeof input === 'string' ? parseExact(input) : input
   } catch {
-    // A queue takes any text.
+    // The input need not be JSON, because a queue accepts any string.
     return input
   }
 }

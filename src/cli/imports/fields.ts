@@ -220,22 +220,22 @@ function isEmpty(value: unknown): boolean {
   return value === undefined || value === null || value === ''
 }
 
-/** The name of the handler for what the source calls `name`, in the field `field`. */
+/** Converts the name in the source's `field` to a valid handler name, and reports any change. */
 export function handlerOf(fields: Fields, field: string, name = fields.text(field) ?? ''): string {
-  // The handler `command` is a shell: data of a queue must not become its input.
+  // The handler `command` runs shell commands, so job data must never reach it.
   const handler = name === 'command' ? 'command-job' : safeName(name)
   if (handler !== name)
     fields.remark(field, `is not allowed as a handler name, so the handler is named ${handler}`)
   return handler
 }
 
-/** `priority`: the source's, with the higher one first. */
+/** Clamps a priority to Carillon's range. The caller must convert it so that higher values run first. */
 export function priorityOf(fields: Fields, priority: number): number | undefined {
   if (Math.abs(priority) > 100) fields.remark('priority', 'is clamped to the range -100 to 100')
   return Math.max(-100, Math.min(100, priority)) || undefined
 }
 
-/** `count`: the attempts in all, of the field `field`. */
+/** Clamps the total number of attempts, and reports a reduction under `field`. */
 export function attemptsOf(fields: Fields, field: string, count: number): number {
   if (count > 1000) fields.remark(field, 'is capped at 1000 attempts')
   return Math.max(1, Math.min(1000, count))

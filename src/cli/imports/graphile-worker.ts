@@ -1,4 +1,7 @@
-/** The crontab of graphile-worker, which is a file, and its waiting jobs, which are in its database. The name of a task is that of its handler. */
+/**
+ * Imports a Graphile Worker crontab file and the waiting jobs in its database. The task identifier becomes the handler
+ * name.
+ */
 
 import { type PostgresReader, readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -76,7 +79,10 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
   }
 }
 
-/** The view `jobs` has no payloads since version 0.16; before 0.14 it was the table, with names in place of numbers. */
+/**
+ * Reads the underlying tables, because the `jobs` view has omitted payloads since version 0.16. Before 0.14, the table
+ * stored names instead of numeric IDs.
+ */
 async function jobsIn(database: PostgresReader, schema: string): Promise<Row[] | undefined> {
   const either = async (table: string): Promise<Row[] | undefined> =>
     (await database.rows(schema, `_private_${table}`)) ?? (await database.rows(schema, table))
@@ -109,7 +115,7 @@ function jobOf(row: Row): Draft {
   }
 }
 
-/** `queue`: the field with the name of its queue. */
+/** `queue` is the field that holds the queue name. */
 function policyOf(
   fields: Fields,
   queue: string,
@@ -121,7 +127,7 @@ function policyOf(
   )
   return {
     priority: priorityOf(fields, -(fields.number('priority', -(2 ** 31)) ?? 0)),
-    // Its delays are e, e², … seconds, up to six hours.
+    // Approximates Graphile Worker's delays of e, e², … seconds, which are capped at six hours.
     retry: max > 1 && { max, base: '3s', maxDelay: '6h', jitter: false },
     tenant: fields.text(queue),
   }
@@ -130,7 +136,7 @@ function policyOf(
 const JSON5_TOKEN =
   /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\/\*.*?\*\/|,(?=\s*[}\]])|[\p{L}_$][\p{L}\w$]*(?=\s*:)|[-+]?(?:0x[\da-f]+|(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d+)?)/giu
 
-/** JSON5 is JSON with bare names, single quotes, more forms of numbers, comments, and a comma behind the last. */
+/** Parses JSON5 by rewriting its unquoted keys, single quotes, number formats, comments and trailing commas as JSON. */
 function json5(text: string): unknown {
   const escaped = (token: string, hex?: string, letter = '"'): string => {
     if (hex !== undefined) return `\\u00${hex}`

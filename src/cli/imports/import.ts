@@ -1,6 +1,6 @@
 /**
- * `carillon import kubernetes` and its kin: reads a source, compares its schedules with the tasks of the node, and sends what differs. It
- * removes nothing, and changes nothing at the source.
+ * The shared flow of the `carillon import` commands except `crontab`: read the source, compare it with the node's
+ * tasks, and send the differences. An import never removes tasks or modifies the source.
  */
 
 import { checkZone } from '../../model/task/schedule/zone.ts'
@@ -19,7 +19,7 @@ import { type PlannedTask, planTasks, type Verdict } from './plan.ts'
 import { type Importer, type Origin, Reading } from './reading.ts'
 
 const CHUNK = 200
-/** Of the jobs of queues so many are listed; --json has all. */
+/** The maximum number of queued jobs in the table. `--json` lists all of them. */
 const JOBS_SHOWN_MAX = 20
 
 export function importCommand(source: string, importer: Importer): Action {
@@ -72,7 +72,7 @@ async function checkHandlers(
     )
 }
 
-/** Resolves with the tasks that the node has taken; the others are refused in `reading`. */
+/** Resolves with the tasks that the node accepted. Rejections are recorded in `reading`. */
 async function carryOut(
   context: CommandContext,
   node: RemoteNode,

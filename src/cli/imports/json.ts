@@ -35,7 +35,7 @@ export function exactPayload(given: unknown): { payload: unknown; remarks: Remar
   }
 }
 
-/** The values of a text that has several in a row, as tools print them: on a line each, or indented. */
+/** Parses a sequence of JSON documents, each on one line or pretty-printed. */
 export function jsonValues(text: string): unknown[] {
   const values: unknown[] = []
   let [start, depth] = [0, 0]

@@ -1,6 +1,7 @@
 /**
- * CronJobs of Kubernetes, also within lists and templates of OpenShift. The task is a shell command that runs the pod's containers with docker or
- * podman. Values of secrets are never copied: their variables are handed on from the node's environment.
+ * Imports Kubernetes CronJobs, including those in lists and OpenShift templates. Each becomes a shell command that runs
+ * the pod's containers with Docker or Podman. Secret values are never copied. Those variables are passed through from
+ * the node's environment.
  */
 
 import { isObject } from '../../lib/json.ts'
@@ -111,7 +112,9 @@ function withParameters({ objects = [], parameters }: Manifest, omit: (reason: s
   )
 }
 
-/** `name`: of another object in the same namespace. */
+/**
+ * Returns the manifest's name, qualified by its namespace. Pass `name` to qualify another object in the same namespace.
+ */
 function nameOf(manifest: Manifest, name?: string): string {
   const metadata = new Fields(manifest).at('metadata')
   const namespace = metadata.text('namespace') ?? 'default'

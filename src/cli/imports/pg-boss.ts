@@ -1,4 +1,4 @@
-/** Schedules and waiting jobs of pg-boss, read from its tables. The name of a queue is that of its handler. */
+/** Imports schedules and waiting jobs from the pg-boss tables. The queue name becomes the handler name. */
 
 import { readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
@@ -10,7 +10,7 @@ import { type Draft, type Importer, NotTaken } from './reading.ts'
 
 type Row = Record<string, unknown>
 
-/** Columns that record the past of a row. */
+/** Columns that only record a row's history. */
 const HISTORY =
   /^(?:(?:created|updated|started|completed|heartbeat|sent)_?on|last_job_id|output|source_\w+|trace_context)$/
 /** Columns of a queue that hold statistics or describe its storage. */
@@ -81,7 +81,7 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
   const [pattern, tz] = [String(cron), String(timezone || 'UTC')]
   const isRule = pattern.includes('=')
   const isBySecond = fields.choice('precision', ['minute', 'second']) === 'second'
-  // It sends no job for a time that a night lacks, and one in a minute at most.
+  // pg-boss skips times in a DST gap, and by default sends at most one job per minute.
   const times = isRule ? undefined : cronParserTimes(pattern, tz, 'skip')
   return {
     options: {
@@ -109,7 +109,7 @@ function jobOf(row: Row): Draft {
   // A retention shorter than the default acts as a deadline. One day of slack allows for retries, which move the start.
   if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
     fields.remark('keepUntil', 'not imported: the task does not expire if it is still waiting at that time')
-  // The count goes up when a retry begins.
+  // pg-boss increments `retryCount` only when the retry starts.
   const made = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {
     options: {

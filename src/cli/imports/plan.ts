@@ -1,8 +1,9 @@
 /**
- * Plans an import, as a pure function of what was read and of the node's tasks: a dry run prints the plan, a real run carries it out.
+ * Plans an import as a pure function of the source data and the node's tasks. A dry run prints the plan, and a real run
+ * executes it.
  *
- * An id follows from what the source calls a schedule, so the same import again changes what differs, and adds nothing twice. A job gets the id
- * of a key, by which it does not run again after it has ended.
+ * A task ID is derived from the schedule's name in the source, so repeating an import updates tasks without duplicating
+ * them. A queued job gets an idempotency key, so a repeated import does not run a finished job again.
  */
 
 import { isDeepStrictEqual } from 'node:util'
@@ -24,10 +25,10 @@ import { firstDifference, joined } from './times.ts'
 
 const COMPARED_MS = 366 * DAY_MS
 const NEXT_COUNT = 5
-/** A job that has ended is known for so long. */
+/** How long a finished job is remembered for deduplication. */
 const JOB_KEY_TTL = '30d'
 
-/** `past`: it has no instant left, and no task is made. */
+/** `past` means that the schedule has no future occurrences, so no task is created. */
 export type Verdict = 'added' | 'changed' | 'unchanged' | 'past'
 
 export interface PlannedTask extends Origin {
@@ -35,24 +36,24 @@ export interface PlannedTask extends Origin {
   readonly options: ExportedTask & { readonly id: string }
   readonly schedule: Schedule | undefined
   readonly isJob: boolean
-  /** The next instants, without jitter. */
+  /** The next occurrences, without jitter. */
   readonly next: readonly number[]
-  /** Whether it fires as the source would for a year; undefined for what has no pattern. */
+  /** Whether the task's run times match the source's for the next year. Undefined for schedules without a pattern. */
   readonly sameTimes: boolean | undefined
   readonly remarks: readonly Remark[]
 }
 
 interface PlanOptions {
-  /** Of the import: the beginning of its ids. */
+  /** The import name, which is the prefix of its task IDs. */
   readonly name: string
   readonly now: number
-  /** The tasks with its tag, by id. */
+  /** The existing tasks with the import's tag, by ID. */
   readonly existing: ReadonlyMap<string, TaskView>
-  /** New tasks are made paused. */
+  /** Whether new tasks are created paused. */
   readonly isPaused: boolean
 }
 
-/** What can't be a task is refused in `reading`. */
+/** Drafts that cannot become tasks are recorded as rejected in `reading`. */
 export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[] {
   const origins = new Map<string, string>()
   const handlers = new HandlerNames(reading.drafts, options.existing.values())
@@ -87,7 +88,7 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
 function idOf({ name, isJob, options }: Origin & Draft, importName: string): string {
   if (isJob === true) return idOfKey(options.name, `${importName}:${name}`)
   const safe = safeName(name)
-  // Names that differ only in what an id can't have stay apart.
+  // The hash keeps names distinct if they differ only in characters that IDs do not allow.
   return `${importName}:${safe}${safe === name ? '' : `-${hashText(name).slice(0, 6)}`}`
 }
 
@@ -151,7 +152,7 @@ function planned(
   return { ...task, verdict, schedule, next, sameTimes, remarks }
 }
 
-/** The years of a pattern, within the start and end that the source has besides. */
+/** Converts a pattern's years to start and end times, narrowed by the source's own start and end. */
 function boundsOf({ options }: Draft, { years, tz }: Times): { start?: number; end?: number } {
   if (years === undefined) return {}
   checkZone(tz)
@@ -191,7 +192,7 @@ function differencesOf(
   ]
 }
 
-/** Without what comes from the node's profile, and without the tenant, which a view has beside it. */
+/** Omits the fields that come from the node's profile, and the tenant, which a `TaskView` stores outside the policy. */
 function ownPolicy(policy: object): unknown {
   return plain({ ...policy, guarantee: undefined, precision: undefined, tenant: undefined })
 }

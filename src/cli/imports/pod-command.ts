@@ -9,7 +9,10 @@ export type ConfigMaps = (name: string | undefined) => Record<string, unknown> |
 /** For fields that can never contain a script, such as an image or a schedule. */
 export const PLACEHOLDER = /\$\{|\{\{|\$[A-Z_]{2}|<[A-Z_]+>/
 
-/** The init containers one after the other, then the others side by side: it fails if one of them does. */
+/**
+ * The command runs the init containers sequentially and then the other containers in parallel. It fails if any
+ * container fails.
+ */
 export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): string {
   pod.choice('restartPolicy', ['Never', 'OnFailure'])
   pod.ignoreDefaults({ hostNetwork: false, hostPID: false, hostIPC: false, shareProcessNamespace: false })
@@ -96,7 +99,7 @@ function checkSubstitution(fields: Fields, name: string): void {
     fields.remark(name, `contains ${found}, which is passed literally: if it is a placeholder, fill it in`)
 }
 
-/** Each as a word for sh; undefined: it comes from the node's environment. */
+/** Maps each environment variable to a shell word, or to undefined if it is inherited from the node's environment. */
 function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | undefined> {
   const variables = new Map<string, string | undefined>()
   for (const source of container.list('envFrom')) {
@@ -134,7 +137,10 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
   return variables
 }
 
-/** A word for sh. Kubernetes replaces `$(NAME)` by a variable that the container has, and `$$` by `$`. */
+/**
+ * Converts text to a shell word. Like Kubernetes, it expands `$(NAME)` for the container's variables and reads `$$` as
+ * `$`.
+ */
 function expanded(text: string, variables: ReadonlyMap<string, string | undefined>): string {
   let [word, literal] = ['', '']
   for (const part of text.split(/(\$\$|\$\([^)]*\))/)) {
@@ -148,7 +154,7 @@ function expanded(text: string, variables: ReadonlyMap<string, string | undefine
   return literal === '' && word !== '' ? word : word + quoted(literal)
 }
 
-/** `512Mi`, `1G`, `250m` as a plain number. */
+/** Parses a Kubernetes quantity such as `512Mi`, `1G` or `250m`. */
 function quantityOf(limits: Fields, name: string): number | undefined {
   const text = limits.text(name)
   if (text === undefined) return undefined

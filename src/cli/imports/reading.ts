@@ -11,13 +11,13 @@ export interface Remark {
 }
 
 export interface Draft {
-  /** Without an id; and without the instants, if it has `times`. */
+  /** The task options without an ID. They also omit the schedule if `times` is set. */
   readonly options: TaskOptions
-  /** When the source fires, by its own rules. */
+  /** The run times according to the source scheduler's own rules. */
   readonly times?: readonly Times[] | undefined
-  /** The next instant that the source has stored. */
+  /** The next occurrence that the source has stored. */
   readonly storedNextAt?: number | undefined
-  /** A job that waits in a queue: it runs once, also if its time is past. */
+  /** True for a queued job, which runs once even if it is overdue. */
   readonly isJob?: boolean
   readonly isPaused?: boolean
   /** Identifies the code that processes the job at the source, such as the ARN of a function. */
@@ -30,24 +30,24 @@ export interface Draft {
 export interface Origin {
   /** The file or the database. */
   readonly from: string
-  /** What the source calls it; empty for a whole file. */
+  /** The name of the schedule or job in the source. Empty for a whole file. */
   readonly name: string
 }
 
 export type Importer = (context: CommandContext, words: readonly string[], reading: Reading) => Promise<void>
 
-/** A schedule or job can't become a task; the others of its source can. */
+/** Thrown when one schedule or job cannot become a task. The import continues with the others. */
 export class NotTaken extends Error {}
 
 export class Reading {
   readonly drafts: (Origin & Draft)[] = []
   readonly notTaken: (Origin & { readonly reason: string })[] = []
-  /** What holds for many tasks, said once. */
+  /** Notes that apply to many tasks and are printed once. */
   readonly notes = new Set<string>()
   /** Parts of the source that are not carried and belong to no single task. Like remarks, they fail `--strict`. */
   readonly omissions = new Set<string>()
 
-  /** `make` throws NotTaken or INVALID with the reason. */
+  /** Adds the draft that `make` returns. If `make` throws `NotImportable` or INVALID, records the rejection instead. */
   take(origin: Origin, make: () => Draft): void {
     this.attempt(origin, () => this.drafts.push({ ...origin, ...make() }))
   }
@@ -66,7 +66,10 @@ export class Reading {
     this.notTaken.push({ from, name, reason })
   }
 
-  /** The zone of schedules that name none. `whose`: where the source takes it from. */
+  /**
+   * Returns the given time zone, or else `--tz`, or else the default with a note. `zoneSource` names where the source
+   * gets its zone.
+   */
   zoneOr(given: string | undefined, context: CommandContext, whose: string, usual = context.zone): string {
     const zone = given || context.flags.text('--tz')
     if (zone !== undefined) return zone
@@ -77,12 +80,12 @@ export class Reading {
   }
 }
 
-/** With the characters that ids and the names of handlers may have. */
+/** Replaces the characters that are not allowed in IDs and handler names. */
 export function safeName(text: string): string {
   return text.replace(/[^A-Za-z0-9_.:-]+/g, '-').slice(0, 120)
 }
 
-/** One word for sh. */
+/** Quotes the text as a single shell word. */
 export function quoted(text: string): string {
   if (text.includes('\0')) throw new NotTaken('The command contains a NUL character.')
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`

@@ -1,6 +1,6 @@
 /**
- * Timers of systemd, with their drop-ins. If the service lies beside its timer, the task is its commands; else, and with --systemctl, the task starts
- * the service, which keeps its account and its sandbox.
+ * Imports systemd timers, including their drop-ins. If the service unit is available, the task runs its commands
+ * directly. Otherwise, or with --systemctl, the task starts the service, which preserves its user and sandbox.
  */
 
 import { basename, dirname, join } from 'node:path'
@@ -72,7 +72,10 @@ async function serviceOf(
   return unit === undefined || dropIns.length === 0 ? unit : unitAt(context, path, dropIns)
 }
 
-/** A drop-in belongs to the timer of its folder; one that lies elsewhere is named after its timer. */
+/**
+ * Returns the timer to which a file belongs. A drop-in is matched by its `.timer.d` directory, or else by its file
+ * name.
+ */
 function timerOf(file: string): string {
   if (file.endsWith('.timer')) return file
   if (dirname(file).endsWith('.timer.d')) return dirname(file).slice(0, -2)
@@ -100,7 +103,7 @@ function draftOf(
   const [timerFile, serviceFile] = [fieldsOf(timerUnit), fieldsOf(serviceUnit)]
   const timer = timerFile.at('Timer')
   const service = serviceFile.at('Service')
-  // A task is on time, which any accuracy allows.
+  // Tasks start on time, which satisfies any AccuracySec.
   timer.ignore('Unit', 'AccuracySec', 'RemainAfterElapse')
 
   const times = calendarOf(timer, zone => reading.zoneOr(zone, context, 'the machine that runs the timers'))

@@ -1,6 +1,7 @@
 /**
- * As much of Terraform's language as schedules need: blocks, literals, variables, locals, conditions, `for_each` and `jsonencode`. What only Terraform
- * knows, as the address of a function that it is going to make, stays in the text as `${expression}`.
+ * Evaluates the subset of Terraform that schedules need: blocks, literals, variables, locals, conditionals, `for_each`
+ * and `jsonencode`. Values that are known only at apply time, such as the ARN of a new function, remain as
+ * `${expression}`.
  */
 
 import { isObject } from '../../lib/json.ts'
@@ -25,12 +26,12 @@ const LINES = /(?:\s|(?:#|\/\/)[^\n]*|\/\*[\s\S]*?\*\/)*/y
 const NAME = /[A-Za-z_][\w-]*(?:::[\w-]+)*/y
 const DEPTH_MAX = 100
 
-/** The value is not known, or a part of it. */
+/** Returns true if the value is a string with an unresolved expression. */
 export function isOpen(value: unknown): boolean {
   return typeof value === 'string' && /[$%{]\{/.test(value)
 }
 
-/** Throws NotTaken, with the line. */
+/** Throws `NotImportable` with the line number on a syntax error. */
 export function parseTerraform(from: string, text: string): TerraformFile {
   return { from, body: new Parser(text).body(false) }
 }
@@ -49,8 +50,9 @@ export function variableFile(from: string, values: unknown): TerraformFile {
 }
 
 /**
- * The values of the files of one module, in their order. A block is an object under its words, like `resource.TYPE.NAME`; with `for_each` the name is
- * `NAME:KEY`. A block with an empty `for_each` keeps its name and has `for_each: false`. Later variable files override earlier files.
+ * Evaluates the files of one module, in order. A block is nested under its type and labels, such as
+ * `resource.TYPE.NAME`. With `for_each`, the name is `NAME:KEY`. A block with an empty `for_each` keeps its name and
+ * has `for_each: false`. Later variable files override earlier ones.
  */
 export function terraformValues(files: readonly TerraformFile[]): Record<string, unknown>[] {
   const scope = { var: {} as Record<string, unknown>, local: {} }
@@ -62,7 +64,7 @@ export function terraformValues(files: readonly TerraformFile[]): Record<string,
     if (kind === 'variable') scope.var[name] = body.attributes.get('default')?.({})
     for (const [local, expression] of kind === 'locals' ? body.attributes : []) {
       let [isAsked, value]: [boolean, unknown] = [false, undefined]
-      // A local that needs itself finds nothing.
+      // A local that refers to itself evaluates to undefined.
       const get = (): unknown => {
         if (isAsked) return value
         isAsked = true
@@ -115,7 +117,7 @@ function partOf(value: unknown, key: unknown): unknown {
   return isThere ? (value as Record<string, unknown>)[String(key)] : undefined
 }
 
-/** Undefined: not known. */
+/** Evaluates a Terraform function. Returns undefined if the result cannot be determined. */
 function called(name: string, [first, ...rest]: readonly unknown[]): unknown {
   if (name === 'jsonencode') return stringifyExact(first)
   if (isOpen(first)) return undefined
@@ -156,12 +158,12 @@ function operated(operator: string, a: unknown, b: unknown): unknown {
 }
 
 class Parser {
-  /** From the one that binds least. */
+  /** Ordered from lowest to highest precedence. */
   static readonly #OPERATORS = [/\|\|/y, /&&/y, /[=!]=/y, /[<>]=?|[-+*/%]/y]
   readonly #text: string
   #at = 0
   #depth = 0
-  /** Within brackets the end of a line ends nothing. */
+  /** The whitespace to skip between tokens. Inside brackets, it includes newlines. */
   #blanks = BLANKS
 
   constructor(text: string) {
@@ -251,7 +253,7 @@ class Parser {
       )
   }
 
-  /** `[for x in list : x if x]` is read, and not worked out. */
+  /** Parses a `for` expression without evaluating it. */
   #loop(): Expression {
     this.#within(LINES, () => {
       while (!this.#take(/[\]}]/y)) if (!this.#take(/[,:]|=>|\.\.\.|i[nf]\b/y)) this.#expression()
@@ -309,7 +311,7 @@ class Parser {
     }
   }
 
-  /** A value that is not known is the text that `read` has read. */
+  /** Makes an expression evaluate to `${its source text}` when its value is unknown. */
   #orItsText(read: () => Expression): Expression {
     const from = this.#at
     const expression = read()
@@ -337,7 +339,7 @@ class Parser {
     return found
   }
 
-  /** Behind blanks; they stay unread if it is not there. */
+  /** Skips whitespace and matches the pattern. Consumes nothing if the pattern does not match. */
   #take(pattern: RegExp): string | undefined {
     const from = this.#at
     this.#match(this.#blanks)

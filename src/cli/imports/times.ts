@@ -7,7 +7,10 @@ import { runsOf, sorted, type Times } from '../../model/task/schedule/foreign/ti
 import type { Recurrence } from '../../model/task/schedule/schedule.ts'
 import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf, zoneOf } from '../../model/task/schedule/zone.ts'
 
-/** As few as say the same: two that differ in one list are one. Years that don't follow each other are several, as a task has one start and end. */
+/**
+ * Merges schedules that differ in only one field. Non-consecutive years are split up, because a task has only one start
+ * and end.
+ */
 export function joined(all: readonly Times[]): Times[] {
   let list = [...all]
   for (const field of ['seconds', 'minutes', 'hours', 'weekdays', 'days', 'months'] as const) {
@@ -27,16 +30,19 @@ export function joined(all: readonly Times[]): Times[] {
   )
 }
 
-/** Of a day with more instants, only the first ones and the way from the last to the next day are compared, unless its clocks change. */
+/**
+ * On a day with more occurrences, only this many and the step to the next day are compared. Days near a DST transition
+ * are compared in full.
+ */
 const DAY_INSTANTS_MAX = 48
 
 export interface Difference {
-  /** Undefined: none within the time. */
+  /** The source's occurrence, or undefined if it has none in the compared period. */
   readonly theirs: number | undefined
   readonly ours: number | undefined
 }
 
-/** The first instant after `from`, up to `to`, at which the two differ. */
+/** Finds the first occurrence after `from` and up to `to` at which the source and the task differ. */
 export function firstDifference(
   times: Times,
   ours: Recurrence,
@@ -71,7 +77,7 @@ export function firstDifference(
   return more !== undefined && more <= to ? { theirs: undefined, ours: more } : undefined
 }
 
-/** `day`: since 1970. */
+/** `day` is the number of days since the Unix epoch. */
 function isDayOf({ years, months, days, weekdays, isEither, isWorkday }: Times, day: number): boolean {
   const { year, month, day: date } = civilFromDays(day)
   if (!months.includes(month) || years?.includes(year) === false) return false

@@ -1,6 +1,7 @@
 /**
- * Command lines of a service (systemd.service(5)), for sh. They look like a shell's and are none: `>`, `|` and `*` are plain characters, quotes don't
- * hide a variable, and `%` begins a specifier. So each word is taken apart, and quoted anew.
+ * Converts the command lines of systemd.service(5) to shell commands. Their syntax only resembles the shell's: `>`, `|`
+ * and `*` are literal, quotes do not prevent variable expansion, and `%` starts a specifier. Each word is therefore
+ * parsed and quoted again.
  */
 
 import { NotTaken, quoted } from './reading.ts'
@@ -21,11 +22,11 @@ interface UnitEnvironment {
 
 interface UnitWord {
   readonly written: string
-  /** Without quotes and escapes. */
+  /** The word with quotes and escapes resolved. */
   readonly text: string
 }
 
-/** Specifiers of the account and the machine, as sh finds them when the task runs. */
+/** Shell expressions for the user and machine specifiers, which are evaluated when the task runs. */
 const AT_RUN: Readonly<Record<string, string>> = {
   h: '"$HOME"',
   u: '"$(id -un)"',
@@ -51,7 +52,7 @@ const WORD = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.?|[^ \t"'\\])+(["'])?|([
 const ESCAPE = /(?:\\x[\da-fA-F]{2}|\\[0-3][0-7]{2})+|\\u[\da-fA-F]{4}|\\U000[\da-fA-F]{5}|\\.|["']/gs
 const VARIABLE = /^[A-Za-z_]\w*$/
 
-/** With the specifiers that follow from the unit's name; the others stay. */
+/** Expands the specifiers that derive from the unit's name, and leaves the others unchanged. */
 export function withSpecifiers(text: string, unit: string): string {
   const [, whole = '', prefix = '', instance = ''] = /^(([^@]*)(?:@(.*))?)\.\w+$/.exec(unit) ?? []
   const unescaped = (name: string): string =>

@@ -69,7 +69,7 @@ export async function unitAt(
   return unit
 }
 
-/** `backup@.service` for `backup@home.service`. */
+/** Returns a unit's template name, such as `backup@.service` for `backup@home.service`. */
 export function templateOf(name: string): string {
   return name.replace(/@[^@]+(\.\w+)$/, '@$1')
 }

@@ -1,6 +1,6 @@
 /**
- * `carillon plan` and `carillon apply`: the tasks of a file of schedules, compared with the node's, and made so. Only differences are sent. Tasks
- * end last, and only if all others were taken: a task that got another id never leaves a gap.
+ * `carillon plan` and `carillon apply`: compare a schedule file with the node's tasks, and send the differences.
+ * Removed tasks are cancelled last, and only if all other tasks were accepted, so renaming a task never leaves a gap.
  */
 
 import { refusedOf } from '../../http/route.ts'
@@ -31,7 +31,7 @@ interface Compared {
   readonly node: RemoteNode
   readonly file: SchedulesFile
   readonly tasks: readonly PlannedTask[]
-  /** Why the file may be what a failed deploy has left of it. */
+  /** The reason to suspect that the file is damaged, for example by a failed deployment. */
   readonly doubt: string | undefined
 }
 
@@ -72,7 +72,7 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
   for (const id of known.keys()) ids.delete(id)
   for (const task of await findTasks(node, ids)) known.set(task.id, task)
   const { handlers } = await node.status()
-  // No refusal: a deploy may bring the handler next.
+  // An unknown handler is only a warning, because the deployment may add it next.
   for (const name of new Set(definitions.map(({ name }) => name)))
     if (!handlers.includes(name))
       context.warn(`carillon: No worker has the handler '${name}' yet. Its runs will wait.`)
@@ -106,7 +106,7 @@ async function findTasks(node: RemoteNode, ids: ReadonlySet<string>): Promise<Ta
   return found
 }
 
-/** Returns the plan as it has turned out. */
+/** Executes the plan and returns it with the actual outcome of each task. */
 async function carryOut(
   node: RemoteNode,
   file: SchedulesFile,
@@ -150,7 +150,7 @@ function hasError({ error }: PlannedTask): boolean {
 
 // --- The report.
 
-/** Of the actions that change something. */
+/** The symbol and colour of each action that changes a task. */
 const MARKS = { add: ['+', 'green'], change: ['~', 'yellow'], end: ['-', 'red'] } as const
 const DONE = { add: 'added', change: 'changed', end: 'ended' } as const
 const DURATIONS = ['every', 'jitter', 'timeout', 'startWithin']
@@ -166,7 +166,7 @@ async function report(
   for (const { id, action, changes, error } of tasks) {
     if (action === 'unchanged' || action === 'over') continue
     const [mark, style] = error === undefined ? MARKS[action] : (['!', 'red'] as const)
-    // A node remembers that, and tells it only to who schedules the task.
+    // The node remembers that a task has reached its `max`, but reveals this only when the task is scheduled.
     const mayBeOver = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
     const why =
       error === undefined

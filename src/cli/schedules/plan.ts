@@ -1,6 +1,6 @@
 /**
- * The plan for a file of schedules, as a pure function of the file and of the node's tasks. Only a recurring task with the file's tag is ever
- * changed or ended; another one of the same id is a conflict, unless it is adopted.
+ * Plans the changes for a schedule file, as a pure function of the file and the node's tasks. Only recurring tasks with
+ * the file's tag are changed or cancelled. Any other task with the same ID is a conflict, unless `--adopt` is set.
  */
 
 import { isDeepStrictEqual } from 'node:util'
@@ -16,7 +16,7 @@ import type { TaskView } from '../../model/task/views.ts'
 import { awaitedOf } from '../../model/task/when.ts'
 import { ownerIn, type SchedulesFile, type WantedTask } from './schedules-file.ts'
 
-/** `over`: it has had its `max`, or its `end` is past. */
+/** `end` cancels the task. `over` means that the task has already reached its `max` or its end time. */
 export type Action = 'add' | 'change' | 'end' | 'unchanged' | 'over'
 
 export interface Change {
@@ -29,12 +29,12 @@ export interface PlannedTask {
   readonly id: string
   readonly action: Action
   readonly changes: readonly Change[]
-  /** Why that can't be done. */
+  /** The reason why the action cannot be applied. */
   readonly error?: string
 }
 
 interface Present {
-  /** By id: those with the tag of the file, and those that have one of its ids or are named in a `when`. */
+  /** The relevant tasks by ID: those with the file's tag, those with an ID in the file, and those named in a `when`. */
   readonly tasks: ReadonlyMap<string, TaskView>
   readonly calendars: CalendarsByName
   readonly now: number
@@ -89,7 +89,10 @@ export function missingAwaited(
   )
 }
 
-/** The one-shots of a backfill have the tags of their task, and are not the file's. */
+/**
+ * Returns true if the named file owns the task. One-shot backfill tasks inherit the file's tag but do not belong to the
+ * file.
+ */
 export function isOf(name: string, { schedule, policy, state }: TaskView): boolean {
   return schedule.kind !== 'at' && ownerIn(policy.tags) === name && !TASK_ENDS.includes(state)
 }
@@ -104,7 +107,7 @@ function conflictOf(task: TaskView, wanted: WantedTask, name: string, adopts: bo
   return `Cannot change the guarantee of an existing task from ${guarantee} to ${wanted.options.guarantee}. Cancel the task first, or use another id.`
 }
 
-/** What the node would show of the task, as far as its options follow from that. */
+/** Builds the view that the node would return for the task, with enough detail to derive its options. */
 function viewOf({ definition, options }: WantedTask): TaskView {
   const { id, name, schedule, payload, madeAt }: DefinitionInput = definition
   const { tenant: _, ...policy } = JSON.parse(definition.policyText) as Policy & { tenant?: string }
@@ -116,7 +119,10 @@ function viewOf({ definition, options }: WantedTask): TaskView {
   }
 }
 
-/** In one spelling, so that '1h' and '60m' are the same; without what has happened to it: runs, pauses and skips stay. */
+/**
+ * Returns normalized options, so that '1h' equals '60m'. Runs, pauses and skips are omitted, because an apply preserves
+ * them.
+ */
 function optionsOf(task: TaskView): Options {
   const { id: _, occurrences: _fired, paused: _paused, ...options } = exportedTask(task)
   const { guarantee, precision } = options

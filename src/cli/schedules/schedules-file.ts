@@ -1,6 +1,7 @@
 /**
- * Reads a file of schedules: YAML, JSON, or a module. It has a `name`, which becomes a tag of its tasks, and `tasks` as schedule() takes them.
- * The name is never that of the file: two projects would both have a schedules.yaml, and each would end the tasks of the other.
+ * Reads a schedule file, which is YAML, JSON or a module. The file has a `name`, which becomes a tag on its tasks, and
+ * `tasks` in the format of `schedule()`. The name never defaults to the file name, because two projects with a
+ * schedules.yaml would cancel each other's tasks.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -17,7 +18,7 @@ import { loadModule } from '../up/handlers-file.ts'
 import { strictYamlDocuments } from '../yaml.ts'
 
 export interface WantedTask {
-  /** As it is sent. */
+  /** The options that are sent to the node. */
   readonly options: TaskOptions
   readonly definition: DefinitionInput
 }
@@ -34,12 +35,12 @@ export function tagOf(name: string): string {
   return TAG_PREFIX + name
 }
 
-/** The name of the file that these tags say a task is of. */
+/** Returns the name of the schedule file that owns a task with these tags. */
 export function ownerIn(tags: readonly string[]): string | undefined {
   return tags.find(tag => tag.startsWith(TAG_PREFIX))?.slice(TAG_PREFIX.length)
 }
 
-/** One fault refuses all of it: a task that was left out for a typo would end. */
+/** Any error rejects the whole file, because skipping a task with a typo would cancel that task. */
 export async function readSchedules(context: CommandContext, path: string): Promise<SchedulesFile> {
   const content = await contentOf(context, path)
   try {
@@ -110,7 +111,7 @@ function wantedOf(given: unknown, at: string, name: string, now: number): Wanted
     throw invalid(`${at}.tags`, task.tags, `tags that do not begin with the reserved prefix '${TAG_PREFIX}'`)
   const options = {
     ...task,
-    // Not by the profile of the node that happens to be asked: the plan has to know them.
+    // Set these explicitly, so that the plan does not depend on the profile of the contacted node.
     guarantee: task.guarantee ?? DEFAULT_POLICY.guarantee,
     precision: task.precision ?? DEFAULT_POLICY.precision,
     tags: [...(task.tags ?? []), tagOf(name)],

@@ -1,4 +1,4 @@
-/** The commands about exceptions to schedules: skips, and calendars. */
+/** Specs of the commands that manage skips and calendars. */
 
 import type { CommandSpec } from './command.ts'
 import { NODE, TASK, TZ } from './options.ts'

@@ -1,7 +1,7 @@
 /**
- * The commands of the CLI as plain data: one list makes the parser, the help, the completion and the reference
- * (docs/reference/cli), so they cannot differ. The code of a command is loaded only when it is called: `carillon --help` must not
- * open a store.
+ * CLI commands are described as data. One list generates the parser, help, shell completion and the reference
+ * (docs/reference/cli), so they cannot diverge. A command's implementation loads only when it runs, so `carillon
+ * --help` never loads storage code.
  */
 
 import type { CommandContext } from '../context.ts'
@@ -11,23 +11,26 @@ interface ArgumentSpec {
   readonly name: string
   readonly text: string
   readonly optional?: boolean
-  /** Takes all remaining words. */
+  /** Consumes all remaining arguments. */
   readonly many?: boolean
   readonly choices?: readonly string[]
   readonly completion?: Completion
 }
 
-/** The code of a command, whose flags are in the context. Resolves with the exit code. */
+/**
+ * A command's implementation. `words` are the positional arguments, and the flags are in the context. Resolves with the
+ * exit code.
+ */
 export type Action = (context: CommandContext, words: readonly string[]) => Promise<number>
 
 export interface CommandSpec {
-  /** One word, or two of which the first is a group: `import crontab`. */
+  /** A single word, or a group and a subcommand, such as `import crontab`. */
   readonly name: string
-  /** Its names in other tools, with flags that such a name says: `tail --follow`. */
+  /** Aliases known from other tools, each with any flags that it implies, such as `tail --follow`. */
   readonly also?: readonly string[]
-  /** One line. */
+  /** A one-line description for command lists. */
   readonly summary: string
-  /** Further text, in lines of at most 78 characters. */
+  /** Additional help text, wrapped at 78 characters. */
   readonly details?: string
   readonly words: readonly ArgumentSpec[]
   readonly options: readonly OptionSpec[]

@@ -1,4 +1,4 @@
-/** All commands of the CLI, as data; see command.ts. Their texts are the help that users read. */
+/** The list of all CLI commands, including their help text. See command.ts for the format. */
 
 import { CALENDAR_COMMANDS } from './calendars.ts'
 import type { CommandSpec } from './command.ts'

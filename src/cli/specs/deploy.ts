@@ -1,10 +1,13 @@
-/** The commands that write files to begin with: a project, a service. */
+/** Specs of the commands that generate a starter project or a systemd service. */
 
 import { longFlag } from '../flags.ts'
 import type { CommandSpec } from './command.ts'
 import { UP_COMMANDS } from './up.ts'
 
-/** Of `up`, and not for a unit: it has its own data directory, runs for good, and is no place for a password. */
+/**
+ * The `up` flags that a service does not accept. A service has its own data directory and runs indefinitely, and its
+ * unit file must not contain passwords.
+ */
 const NOT_OF_SERVICES = ['--data', '--store', '--memory', '--slots', '--repair', '--for', '--json']
 
 export const DEPLOY_COMMANDS: readonly CommandSpec[] = [

@@ -1,4 +1,4 @@
-/** The commands that take over the schedules of other schedulers. `import crontab`, which keeps a file and its tasks alike, is among those of tasks. */
+/** Specs of the commands that import from other schedulers. `import crontab` is in tasks.ts. */
 
 import type { OptionSpec } from '../flags.ts'
 import type { Importer } from '../imports/reading.ts'

@@ -1,4 +1,4 @@
-/** The commands about a mesh and its members. */
+/** Specs of the commands that operate a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
 import { NODE, TASK, withDeprecatedAlias } from './options.ts'

@@ -1,4 +1,4 @@
-/** The commands about one node: how it is, who may call it, whom it tells of trouble. */
+/** Specs of the commands for node health, backups, access keys, alerts and shell completion. */
 
 import { ROLES } from '../../api/contracts/access.ts'
 import { ALERT_KINDS } from '../../model/task/alert.ts'

@@ -1,4 +1,4 @@
-/** Options and words that several commands have. */
+/** Flags and positional arguments that several commands share. */
 
 import type { Schema } from '../../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../../model/task/options/options.ts'
@@ -6,8 +6,9 @@ import { schemaAt } from '../../model/task/options/schema.ts'
 import { type Flag, longFlag, type OptionSpec } from '../flags.ts'
 
 /**
- * Makes flags that stand for options of that schema, which says their choices, their limits, and whether they may be given again. `option`:
- * `startWithin` of `--start-within` unless it is named, like `tags` or `retry.kind`.
+ * Returns a factory for flags that map to options of the schema. The schema supplies each flag's choices, bounds and
+ * repeatability. The option name defaults to the flag in camel case. Pass `option` to override it, as for `tags` or
+ * `retry.kind`.
  */
 export function flagsFor(options: Schema): (flags: string, text: string, option?: string) => OptionSpec {
   return (flags, text, option) => {
@@ -39,7 +40,7 @@ export const DATA: OptionSpec = {
   text: 'data directory (env: CARILLON_DATA, default: ./carillon-data)',
   completion: 'directory',
 }
-/** The options by which a command finds its node. */
+/** The flags that select the node to connect to, plus `--json`. */
 export const NODE: readonly OptionSpec[] = [
   {
     flags: '--join <address>',

@@ -1,4 +1,4 @@
-/** The commands that tell what ran, what runs and what failed, and retry it. */
+/** Specs of the commands that inspect and retry runs. */
 
 import { EVENT_TYPES } from '../../model/wire/events.ts'
 import { RUN_STATE } from '../states.ts'

@@ -1,4 +1,4 @@
-/** The commands for files of schedules. */
+/** Specs of the commands that work with schedule files. */
 
 import type { CommandSpec } from './command.ts'
 import { NODE, withDeprecatedAlias } from './options.ts'

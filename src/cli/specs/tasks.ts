@@ -1,4 +1,4 @@
-/** The commands that make, show and change tasks. */
+/** Specs of the commands that create, show and change tasks. */
 
 import type { OptionSpec } from '../flags.ts'
 import { SHOWN_STATE, TASK_STATE } from '../states.ts'
@@ -41,7 +41,7 @@ const FILTERS: readonly OptionSpec[] = [
   { flags: '--tag <tag>', text: 'only tasks with this tag' },
   { flags: '--tenant <name>', text: 'only tasks for this tenant' },
 ]
-/** In place of ids. */
+/** The flags that select tasks by filter instead of by ID. */
 const ALL: readonly OptionSpec[] = [
   { flags: '--all', text: 'select all tasks that match the filters below' },
   TASK_STATE,

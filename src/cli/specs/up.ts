@@ -1,4 +1,4 @@
-/** The command that starts a node. */
+/** The spec of `carillon up`, which starts a node. */
 
 import { NODE_SCHEMA } from '../../api/options.ts'
 import type { CommandSpec } from './command.ts'

@@ -1,7 +1,7 @@
 /**
- * The crontabs of `carillon up`: its tasks follow them at each start and each SIGHUP. A file that can't be read, is cut off, or has lost most of
- * its lines may be what a failed deploy has left: it changes nothing, its tasks go on by their former lines, and the log names the command
- * that takes it as it is.
+ * Synchronizes tasks with the crontabs of `carillon up`, at startup and on SIGHUP. A file that is unreadable, truncated
+ * or missing most of its lines may come from a failed deployment. In that case the existing tasks keep running, and the
+ * log shows the command that forces the change.
  */
 
 import { closeSync, existsSync, openSync } from 'node:fs'
@@ -32,20 +32,20 @@ export interface CrontabSettings {
   readonly crontabPaths: readonly string[]
   /** How the crontabs are read. */
   readonly crontabChoices: CrontabChoices
-  /** The commands that may run; extended when a crontab is read again. Undefined: all, or none. */
+  /** The command allowlist, which grows when a crontab is reloaded. Undefined if all commands or none are allowed. */
   readonly allowed: string[] | undefined
   readonly dataDir: string | undefined
 }
 
-/** A crontab as it is at the start of the node. */
+/** A crontab as read at startup. */
 export interface StartCrontab {
   readonly file: string
   readonly name: string
-  /** Or why it can't be read. */
+  /** The parsed crontab, or the error that prevented reading it. */
   readonly read: ReadCrontab | CrontabDamaged
 }
 
-/** Rejects for a file that can't be read, unless the node may have tasks of it from an earlier start. */
+/** Rejects for an unreadable file, unless the node may have stored tasks from that file. */
 export async function crontabsAtStart(
   context: CommandContext,
   paths: readonly string[],
@@ -71,8 +71,8 @@ export async function crontabsAtStart(
 }
 
 /**
- * Takes the crontabs at the start, and returns what of them is to run and to be shown now. Rejects if one can't be read, and the node has
- * no tasks of it.
+ * Applies the crontabs at startup, and returns the entries to run and display. Rejects if a file is unreadable and the
+ * node has no tasks from it.
  */
 export async function takeAtStart(
   context: CommandContext,
@@ -96,7 +96,7 @@ export async function takeAtStart(
   return taken
 }
 
-/** The tasks go on as they are. */
+/** Lets the tasks of a damaged crontab keep running, and logs how to force the change. */
 function hold(
   file: string,
   why: string,
@@ -117,7 +117,7 @@ function hold(
   report.data('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
 }
 
-/** False: the tasks stay as they are. */
+/** Returns false if the file looks damaged, in which case its tasks stay unchanged. */
 async function take(
   context: CommandContext,
   node: Node,
@@ -132,7 +132,7 @@ async function take(
     hold(file, plan.doubt.why, plan.existing, commandFor(crontab, settings.crontabChoices), settings)
     return false
   }
-  // Tasks of invalid lines are kept, and may run.
+  // The tasks of invalid lines are retained, so their commands must stay allowed.
   allow(allowed, [...crontab.commands, ...plan.held.map(({ command }) => command)])
   report.name([...plan.lines, ...plan.held, ...crontab.reboots])
   const done = await carryOut(target, plan, { prune: true })
@@ -161,7 +161,7 @@ async function take(
   return true
 }
 
-/** Takes the file as it is. */
+/** Returns the command that imports the file despite the suspected damage. */
 function commandFor({ file, name }: ReadCrontab, { tz, form }: CrontabChoices): string {
   const flags = [
     ...(name === importName(file) ? [] : ['--name', name]),
@@ -171,16 +171,16 @@ function commandFor({ file, name }: ReadCrontab, { tz, form }: CrontabChoices): 
   return ['carillon import crontab', shellWord(file), '--prune --force', ...flags].join(' ')
 }
 
-/** The node uses this very array: added commands may run from now on. */
+/** The node holds a reference to this array, so additions take effect immediately. */
 function allow(allowed: string[] | undefined, commands: readonly string[]): void {
   const known = new Set(allowed)
   for (const command of commands) if (!known.has(command)) allowed?.push(command)
 }
 
-/** `@reboot`: once per start. The id is fixed, so that an interrupted start does not run it twice. */
+/** Runs the `@reboot` lines. Their IDs are stable, so a run left over from an interrupted start is not duplicated. */
 export async function runReboots(node: Node, crontab: ReadCrontab): Promise<void> {
   for (const { id, idAsWritten, payload } of crontab.reboots) {
-    // A run that an earlier version left open is the same one.
+    // Reuse the old ID format if an earlier version left a task for this line.
     const isLeft = idAsWritten !== id && (await node.task(idAsWritten)) !== null
     const task = { id: isLeft ? idAsWritten : id, name: 'command', payload, retry: false } as const
     await node.schedule(crontab.label === undefined ? task : { ...task, label: crontab.label })
@@ -206,7 +206,7 @@ export function tellNext(context: CommandContext, crontabs: readonly ReadCrontab
   }
 }
 
-/** A crontab that can't be read again changes nothing. */
+/** On SIGHUP, reloads the crontabs or calls `end`. A crontab that fails to reload leaves its tasks unchanged. */
 export function watchHangUps(
   context: CommandContext,
   node: Node,
@@ -237,21 +237,22 @@ export function watchHangUps(
 }
 
 /**
- * SIGHUP has two meanings for a node: its terminal was closed, which ends any program; or a crontab was edited and has to be
- * read again, as by a cron daemon. To be called at the start: the returned function says at a SIGHUP whether the node has to end.
+ * SIGHUP means either that the terminal was closed or that the crontabs should be reloaded. Call this at startup. On
+ * each SIGHUP, the returned function reports whether the node should stop.
  */
 export function hangUpEnds(
   hasCrontabs: boolean,
   env: Readonly<Record<string, string | undefined>>,
   hasTerminal = canOpenTerminal,
 ): () => boolean {
-  // nohup(1) makes a program ignore SIGHUP, which Node undoes. The shell's variable `_` has the started program.
+  // Node.js resets the ignored SIGHUP that nohup(1) sets up. Detect nohup through `$_`, the program that the shell
+  // launched.
   if (basename(env._ ?? '') === 'nohup') return () => false
   const hadTerminal = hasTerminal()
   return () => !hasCrontabs || (hadTerminal && !hasTerminal())
 }
 
-/** Whether this process has a terminal, even without a stream to it. */
+/** Returns true if this process has a controlling terminal, even if all its streams are redirected. */
 function canOpenTerminal(): boolean {
   try {
     closeSync(openSync('/dev/tty', 'r'))

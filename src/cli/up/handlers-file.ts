@@ -1,7 +1,7 @@
 /**
- * Loads a handlers file: each exported function is a handler under its exported name; or those of `handlers` or of the
- * default export, where names can have dots. `tasks` is a list of tasks to schedule at each start; a file may have tasks
- * only. An error in the file is reported in one line, with its place.
+ * Loads a handlers file. The handlers are either its named exports, or the properties of its `handlers` or default
+ * export, which allows names with dots. The optional `tasks` export lists tasks to schedule at every start, and may be
+ * the only export. A load error is reported as one line with its location.
  */
 
 import { readFile, stat } from 'node:fs/promises'
@@ -34,7 +34,7 @@ export async function loadHandlers(path: string, parts: LoadParts = SYSTEM_LOAD)
   return contentOf(await loadModule(path, 'the handlers file', parts), path)
 }
 
-/** The exports of a user's module. `what` names it in errors. */
+/** Imports a user's module. `what` names the module in error messages. */
 export async function loadModule(
   path: string,
   what: string,
@@ -45,7 +45,7 @@ export async function loadModule(
   if (found.isDirectory()) throw wrongUse(`Cannot load ${what} ${path}: it is a directory. Pass a file.`)
   if (/\.[cm]?ts$/.test(path) && !parts.stripsTypes) throw wrongUse(noTypes(path, parts.nodeVersion))
   const bytes = await readFile(full).catch(error => Promise.reject(unreadable(error, path, what)))
-  // Node would replace invalid bytes, also within the texts of a task.
+  // Validate the encoding first, because Node.js would silently replace invalid bytes, even inside a task's strings.
   textOfBytes(bytes, `${what} ${path}`)
   try {
     return await loaded(parts.load(pathToFileURL(full).href), path)
@@ -54,7 +54,7 @@ export async function loadModule(
   }
 }
 
-/** A top-level await that can never end would end this process without a message. */
+/** Rejects if a top-level await can never resolve. Node.js would otherwise exit without an explanation. */
 async function loaded<T>(loading: Promise<T>, path: string): Promise<T> {
   let onIdle = (): void => undefined
   const idle = new Promise<never>((_, reject) => {
@@ -76,8 +76,8 @@ function contentOf(module: Record<string, unknown>, path: string): HandlersFile 
   for (const source of [named, main, handlers]) {
     if (typeof source !== 'object' || source === null) continue
     for (const [name, value] of Object.entries(source)) {
-      // Beside `handlers` or a default object, the other functions are the file's own, and often the same under another
-      // name.
+      // If the file exports a handlers object, ignore the named exports. They are helpers, or the same handlers under
+      // other names.
       if (source === named && (isRecord(main) || isRecord(handlers))) break
       const handler = handlerIn(value)
       if (handler !== undefined && name !== 'module.exports') found[name] = handler
@@ -101,7 +101,7 @@ function isRecord(value: unknown): boolean {
   )
 }
 
-/** A function; or `{ at, run }`, which is handlerAt() for files that can't import this package. */
+/** Accepts a function or `{ at, run }`, the equivalent of `handlerAt()` for files that cannot import this package. */
 function handlerIn(value: unknown): HandlerFunction | undefined {
   if (typeof value === 'function') return value as HandlerFunction
   const { at, ...options } = (value ?? {}) as { readonly at?: unknown } & HandlerAtOptions

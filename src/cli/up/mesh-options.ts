@@ -1,4 +1,4 @@
-/** The mesh options of flags and environment, and the wait until the mesh takes work. */
+/** Derives the mesh options of `carillon up` from flags and the environment, and waits for the mesh to become ready. */
 
 import { DATABASE, endpointText, isLocal, LOOPBACK, parseAddress } from '../../adapters/network/addresses.ts'
 import { portOfSlot } from '../../adapters/stores/slots.ts'
@@ -24,7 +24,7 @@ const OF_MESHES = [
   '--slots',
 ] as const
 
-/** The options of a mesh that its flags leave open; empty for a node that is alone. */
+/** Adds the default listen address and the mesh secret. Returns no options for a standalone node. */
 export function meshOptions(
   flags: Flags,
   env: Readonly<Record<string, string | undefined>>,
@@ -35,7 +35,7 @@ export function meshOptions(
     if (idle !== undefined) throw wrongUse(`${idle} requires --listen or --join.`)
     return {}
   }
-  // createNode chooses the address of a node that joins on this host only.
+  // With `--join local`, `createNode()` chooses the listen address itself.
   const isOpen = listen === undefined && !isLocalOnly(join)
   return { ...(isOpen && { listen: LISTEN }), mesh: withMeshSecret({ mesh, join }, env) }
 }
@@ -51,7 +51,7 @@ export function nodeText({ address, slot }: Pick<Node, 'address' | 'slot'>, adve
   return `a node of a mesh, at ${placeOf(advertise, slot) ?? address}${slot === undefined ? '' : `, in slot ${slot}`}`
 }
 
-/** A line if the node listens at another port than the requested one. */
+/** Returns a notice if the node listens on a different port than requested. */
 export function movedPort(
   { address, slot }: Pick<Node, 'address' | 'slot'>,
   { listen, join }: Pick<CreateNodeOptions<Handlers>, 'listen' | 'join'>,
@@ -69,13 +69,16 @@ function placeOf(address: string | undefined, slot = 1): string | undefined {
   return endpointText({ host, port: portOfSlot(port, slot) })
 }
 
-/** A longer wait is reported, ms. */
+/** The log explains the wait for the mesh once it has lasted this long. */
 const TOLD_AFTER_MS = 2000
-/** A node that may found the mesh of this host looks for others first. */
+/** `--join local` gets more time, because the node searches for other nodes before it bootstraps a mesh. */
 const TOLD_AFTER_MS_LOCAL = 6000
 const LOOK_MS = 100
 
-/** Resolves once the mesh takes work through this node; at once for a node that is alone. False if it was closed before. */
+/**
+ * Resolves with true once this node is ready, which is immediately for a standalone node. Resolves with false if the
+ * node closes first.
+ */
 export async function whenInMesh(
   node: Node,
   report: UpReport,
@@ -92,7 +95,7 @@ export async function whenInMesh(
       if (missing !== told && performance.now() - began > toldAfterMs) {
         told = missing
         report.chat(`  waiting for the mesh: ${printable(missing)}`)
-        // A refused node reports the reason.
+        // Print the buffered events, which include the reason if the mesh rejected this node.
         report.release()
       }
       await sleep(REAL_TIME, LOOK_MS)

@@ -1,6 +1,6 @@
 /**
- * The log of `carillon up --log-format json`: one line of JSON for each thing that happens, written by pino, for programs that collect
- * logs. Payloads and results of tasks are not in it: they may be long, and secret.
+ * The structured log of `carillon up --log-format json`, written with pino. Task payloads and results are omitted,
+ * because they may be large or confidential.
  */
 
 import { type Logger, pino, stdTimeFunctions } from 'pino'
@@ -8,14 +8,14 @@ import type { RunView } from '../../model/task/views.ts'
 import type { EngineEvent } from '../../model/wire/calls.ts'
 
 interface UpLogOptions {
-  /** Problems only. */
+  /** Logs only warnings and errors. */
   readonly quiet: boolean
   readonly write: (line: string) => void
 }
 
 type Level = 'info' | 'warn' | 'error'
 
-/** The level of an event that tells of no run. Left out: info. */
+/** The log levels of events that are not run outcomes. The default is `info`. */
 const LEVELS: Readonly<Partial<Record<string, Level>>> = {
   missed: 'warn',
   'no-worker': 'warn',
@@ -34,14 +34,14 @@ export class UpLog {
         level: quiet ? 'warn' : 'info',
         timestamp: stdTimeFunctions.isoTime,
         formatters: { level: level => ({ level }) },
-        // The error of a run is plain data already.
+        // A run's error is already plain data and needs no serializer.
         serializers: { err: (error: unknown) => error },
       },
       { write },
     )
   }
 
-  /** `text`: the event in words. */
+  /** `text` is the human-readable description of the event. */
   event(event: EngineEvent, text: string): void {
     const { type, ...fields } = event
     if (event.type === 'run' || event.type === 'retry') {
@@ -52,18 +52,17 @@ export class UpLog {
     this.#logger[levelOfEvent(event)]({ type, ...fields }, text)
   }
 
-  /** What the program itself tells, like its start. */
+  /** Logs an event of the process itself, such as its start. */
   data(type: string, fields: object): void {
-    // The process is named in each line.
+    // pino already adds the PID to every line.
     this.#logger[LEVELS[type] ?? 'info']({ type, ...fields, pid: undefined }, type)
   }
 
-  /** A line in words that has no fields. */
   warn(text: string): void {
     this.#logger.warn(text)
   }
 
-  /** The program ends by this error. */
+  /** Logs the error that ends the process. */
   fatal(code: string, message: string): void {
     this.#logger.fatal({ type: 'error', code }, message)
   }

@@ -1,4 +1,4 @@
-/** The output of `carillon up`: a line for each run, or JSON objects for programs. */
+/** The output of `carillon up`: one line per run or event, as text or JSON. */
 
 import { OWNER } from '../../api/contracts/access.ts'
 import { redact, redactField } from '../../lib/redact.ts'
@@ -17,18 +17,21 @@ const COMMAND_WIDTH_MAX = 40
 interface ReportOptions {
   /** Prints problems only. */
   readonly quiet: boolean
-  /** Handlers of this process. Until they are announced the engine may report them as missing, which is not shown. */
+  /**
+   * The handlers of this process. The engine may report them as missing until they are registered, so those reports are
+   * suppressed.
+   */
   readonly own: ReadonlySet<string>
-  /** Takes all that is told, in place of stdout. */
+  /** If set, all output goes to this structured log. */
   readonly log?: UpLog | undefined
 }
 
 export class UpReport {
   readonly #context: CommandContext
   readonly #options: ReportOptions
-  /** Lines from before the heading, printed after it. */
+  /** Event lines that are buffered until the startup banner has been printed. */
   #waiting: string[] | undefined = []
-  /** By task: the commands of crontab lines, which runs do not have. */
+  /** The crontab command of each task ID. Run events do not include the command. */
   readonly #commands = new Map<string, string>()
 
   constructor(context: CommandContext, options: ReportOptions) {
@@ -36,29 +39,28 @@ export class UpReport {
     this.#options = options
   }
 
-  /** Shows runs of these tasks by their commands. */
+  /** Makes the output identify the runs of these tasks by their commands. */
   name(tasks: Iterable<{ readonly id: string; readonly command: string }>): void {
     for (const { id, command } of tasks) this.#commands.set(id, redact(command))
   }
 
-  /** Prints a line for people at once. */
+  /** Prints a line immediately, unless the output is JSON. */
   say(line: string): void {
     if (!this.#context.json && this.#options.log === undefined) this.#print(line)
   }
 
-  /** The same, but not with --quiet. */
   chat(line: string): void {
     if (!this.#options.quiet) this.say(line)
   }
 
-  /** Prints an object for programs. */
+  /** Prints a structured event if the output is JSON. */
   data(type: string, fields: object): void {
     const { log } = this.#options
     if (log !== undefined) log.data(type, fields)
     else if (this.#context.json) this.#print(JSON.stringify({ at: this.#context.now, type, ...fields }))
   }
 
-  /** A problem that has no event. */
+  /** Reports a problem that is not an engine event. */
   warn(text: string): void {
     const { log } = this.#options
     if (log === undefined) this.#context.warn(`carillon: ${text}`)
@@ -74,7 +76,7 @@ export class UpReport {
     return exit
   }
 
-  /** Prints the held lines, and further ones at once. */
+  /** Prints the buffered lines and stops buffering. */
   release(): void {
     const held = this.#waiting ?? []
     this.#waiting = undefined
@@ -90,7 +92,7 @@ export class UpReport {
     if (log !== undefined) return log.event(event, text ?? type)
     if (this.#context.json) return this.#later(JSON.stringify({ at: this.#context.now, type, ...fields }))
     if (text === undefined) return
-    // The line of a run begins with its instant.
+    // A run's line already starts with its scheduled time.
     if (type === 'run' || type === 'retry') return this.#later(`  ${text}`)
     const line = `  ${wallText(this.#context.now, this.#context.zone)}  ${text}`
     const isCalm = type === 'changed' || (event.type === 'member' && event.state === 'live')
@@ -132,7 +134,7 @@ export class UpReport {
         return line
       }
       case 'changed':
-        // The node's own token is that of this machine.
+        // Calls made with the node's own token come from the local operator and are not printed.
         return event.by === OWNER || this.#options.quiet
           ? undefined
           : `${event.by} called ${event.call}${event.id === null ? '' : ` ${printable(event.id)}`}`
@@ -155,20 +157,20 @@ export class UpReport {
     return `${time}  ${late.padEnd(7)}  ${this.#nameOf(run)} ${state} ${outcome}`.trimEnd()
   }
 
-  /** When an attempt failed, which may be hours after the instant that the line begins with. */
+  /** Formats the time at which an attempt failed, which may be hours after the scheduled time. */
   #failureOf({ state, attempt, scheduledAt, endedAt }: RunView): string {
     if (state === 'completed' || state === 'cancelled') return ''
     const at = timeText(endedAt ?? this.#context.now, scheduledAt, this.#context.zone)
     return ` at ${at}${state === 'retrying' || state === 'failed' ? ` (attempt ${attempt})` : ''}`
   }
 
-  /** A run of a command is shown by the command, as all of them have the same handler. */
+  /** Shell tasks all have the same handler, so their runs are labelled with the command. */
   #nameOf(run: RunView): string {
     const { name, task } = run
     const command = name === 'command' ? this.#commands.get(task) : undefined
-    // With room behind: it may end in a word.
+    // The trailing space separates the command's last word from the state that follows.
     const shown = command === undefined ? printable(name) : `$ ${cut(printable(command), COMMAND_WIDTH_MAX)} `
-    // `carillon explain` takes the id of what failed.
+    // Include the task ID of an unsuccessful run, for use with `carillon explain`.
     if (!isWell(run)) return `${shown}${command === undefined ? ' ' : ''}(${printable(task)})`
     return name === 'command' && command === undefined ? `command ${printable(task)}` : shown
   }
@@ -184,7 +186,7 @@ function isWell({ state }: RunView): boolean {
   return state === 'completed' || state === 'cancelled'
 }
 
-/** '12 ms', '7m 23s': at most seven characters, up to a hundred days. */
+/** Formats a delay, such as '12 ms' or '7m 23s'. Delays below 100 days fit in seven characters. */
 function latenessOf(ms: number): string {
   return ms < 9999.5 ? `${Math.max(0, ms).toFixed(0)} ms` : lengthText(ms)
 }

@@ -1,4 +1,4 @@
-/** What the flags and the environment of `carillon up` mean for its node. */
+/** Converts the flags and environment of `carillon up` to node settings. */
 
 import { parseAddress } from '../../adapters/network/addresses.ts'
 import { parseKeys, withEnvironment } from '../../api/environment.ts'
@@ -19,23 +19,29 @@ import { UpReport } from './up-report.ts'
 
 const HTTP = '127.0.0.1:7410'
 const MONITOR = '0.0.0.0:7411'
-/** Only one of several nodes on a host could have the usual port; commands find each node by its data directory. */
+/**
+ * With `--join local`, several nodes share a host, so each uses a free port. Commands find a node through its data
+ * directory.
+ */
 const LOCAL_HTTP = '127.0.0.1:0'
 const GRACE_MS = 10_000
 
 export interface Settings extends CrontabSettings {
   readonly node: CreateNodeOptions<Handlers>
-  /** The URL of a database, in place of the data directory. */
+  /** The database URL, if a database replaces the data directory. */
   readonly store: string | undefined
   readonly crontabs: readonly StartCrontab[]
   readonly tasks: readonly { readonly path: string; readonly tasks: readonly object[] }[]
   readonly graceMs: number
-  /** Its token is known. */
+  /** True if the API token is configured or stored, so that clients can authenticate. */
   readonly isApiOpen: boolean
   readonly forMs: number | undefined
 }
 
-/** Checks all options before a node is made. Many flags stand for an option (specs/up.ts): here are those that need more. */
+/**
+ * Validates all settings before the node is created. Many flags map directly to an option (specs/up.ts), and this
+ * function converts the rest.
+ */
 export async function settingsOf(context: CommandContext): Promise<Settings> {
   const { flags } = context
   if (flags.has('--memory') && flags.has('--data')) throw wrongUse('--memory cannot be combined with --data.')
@@ -87,7 +93,7 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
   })
   const node = withEnvironment(fromFlags, context.world.env)
   const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
-  // Tasks from the last start may run before the import.
+  // Register the commands now, because stored tasks may run before the crontabs are imported.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
   const allowedList = runsCommands && !all ? allowed : undefined
   return {
@@ -106,7 +112,7 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
   }
 }
 
-/** The variable serves where no flag says otherwise. Undefined: no database. */
+/** Returns the database URL, if any. CARILLON_STORE applies only if no flag selects the storage. */
 function storeOf({ world, flags }: CommandContext): string | undefined {
   const store = flags.text('--store')
   const isElsewhere = flags.has('--data') || flags.has('--memory')
@@ -120,11 +126,12 @@ async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<
   const path = context.flags.text('--encryption-keys')
   if (path === undefined) return undefined
   const text = await context.read(path, 'the key file')
-  // A long comment would pass for a key, and a weak one. Random texts have no blanks.
+  // Strip comments, because a long one would be accepted as a weak key. A random key may start with `#` but contains no
+  // spaces.
   return parseKeys(text.replace(/^\s*#.*[ \t]\S.*$/gm, ''), path)
 }
 
-/** Undefined: text, or the objects of --json. */
+/** Returns the structured log, or undefined without `--log-format json`. */
 async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | undefined> {
   if (flags.text('--log-format') !== 'json') return undefined
   if (json) throw wrongUse('--log-format json cannot be combined with --json.')
@@ -144,7 +151,7 @@ function monitorOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
   return { listen, token }
 }
 
-/** Throws for what `up` would refuse, as far as that needs neither files nor variables. */
+/** Performs the checks of `carillon up` that need neither files nor environment variables. */
 export function checkUpFlags(flags: Flags): void {
   const options = { ...flags.options<CreateNodeOptions<Handlers>>(), ...meshOptions(flags, {}) }
   const mesh = meshSettings(options)
@@ -156,7 +163,7 @@ export function checkUpFlags(flags: Flags): void {
   parseListen(monitorOf(flags), '--monitor')
 }
 
-/** Undefined: `off`. */
+/** Returns the HTTP listen address, or undefined for `off`. */
 function httpOf(flags: Flags, usual: string): string | undefined {
   const listen = listenOf('--http', flags.text('--http') ?? usual, HTTP)
   if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
@@ -164,7 +171,7 @@ function httpOf(flags: Flags, usual: string): string | undefined {
   return listen
 }
 
-/** Undefined: `off`. */
+/** Parses `HOST:PORT` or a bare port. Returns undefined for `off`. */
 function listenOf(flag: string, text: string, example: string): string | undefined {
   if (text === 'off') return undefined
   const [, host = '127.0.0.1', port] = /^(?:(.+):|:)?(\d{1,5})$/.exec(text) ?? []
@@ -174,7 +181,10 @@ function listenOf(flag: string, text: string, example: string): string | undefin
 
 const LIMIT = /^([^=]+)=\s*(\d+)(\/[^ ]+)?( waiting)?( per tenant)?\s*$/
 
-/** `mail=5`, `mail=100/m`, `mail=1000 waiting`, `mail=2 per tenant`: those of one handler add up. */
+/**
+ * Parses values such as `mail=5`, `mail=100/m`, `mail=1000 waiting` and `mail=2 per tenant`. All limits given for a
+ * handler apply together.
+ */
 export function limitsOf(given: readonly string[]): NamedLimits {
   const limits: Record<string, LimitOptions[]> = {}
   for (const text of given) {

@@ -1,7 +1,7 @@
 /**
- * `carillon up`: a node as a process. It loads handlers, imports crontabs like `import crontab --prune` (the tasks follow
- * the file), and prints what fires. SIGINT and SIGTERM end it in an orderly way; SIGHUP makes it read the crontabs again, or
- * ends it too: see crontabs.ts.
+ * `carillon up`: runs a node as a process. It loads the handlers, imports crontabs like `import crontab --prune`, and
+ * prints each run. SIGINT and SIGTERM shut the node down gracefully. SIGHUP either reloads the crontabs or stops the
+ * node (see crontabs.ts).
  */
 
 import { existsSync } from 'node:fs'
@@ -36,10 +36,10 @@ const TOLD = [
   'drained',
   'refused',
 ] as const
-/** Without a data directory there is no file in which commands could find it. */
+/** Without a data directory, the generated token is not written anywhere that other commands could read. */
 const NO_TOKEN =
   ', with a token that is not stored anywhere. To use the API, set CARILLON_TOKEN for the node and its clients.'
-/** A larger number of tasks is not counted exactly. */
+/** Counting the stored tasks at startup stops at this number. */
 const KEPT_COUNTED_MAX = 10_000
 
 export async function up(context: CommandContext): Promise<number> {
@@ -62,12 +62,13 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   ])
   const began = performance.now()
   const startedAt = Date.now()
-  // What is due at once may be the command of a line that a damaged file has lost.
+  // Resolves when the command allowlist is complete. A task that is due immediately may come from a line that a damaged
+  // crontab has lost.
   const allowed = Promise.withResolvers<void>()
   const command = await commandHandler(settings, allowed.promise)
   const handlers = { ...(command === undefined ? {} : { command }), ...settings.node.handlers } as Handlers
   const node: Node = await createNode({ ...settings.node, handlers })
-  // Before any await, so that events of the start are reported too.
+  // Subscribe before the next await, so that startup events are reported too.
   for (const type of TOLD) node.on(type, (event: EngineEvent) => report.event(event))
   let isDrained = false
   node.on('drained', () => {
@@ -155,7 +156,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     await node.closed
   } catch (error) {
     await node.close({ graceMs: 0 }).catch(() => undefined)
-    // The node was closed, or `--for` was over, during the start.
+    // CLOSED is not a failure. It means that the node was stopped, or `--for` expired, during startup.
     if (!isCarillonError(error, 'CLOSED')) throw error
     await node.closed
   } finally {
@@ -167,19 +168,19 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
   return EXIT.done
 }
 
-/** Undefined: neither systemd nor PM2 waits for this process. */
+/** Returns the readiness notifier, or undefined if neither systemd nor PM2 is waiting for this process. */
 async function supervisorOf({ world }: CommandContext, report: UpReport): Promise<(() => void) | undefined> {
   if (world.env.NOTIFY_SOCKET === undefined && world.env.wait_ready === undefined) return undefined
   return (await import('../deploy/supervisor.ts')).takeSupervisor(text => report.warn(text))
 }
 
-/** A start that fails as a port is taken leaves no new data directory behind. */
+/** Checks the ports before a first start, so that a port conflict does not leave a new data directory behind. */
 async function checkPorts({ dataDir, node: { http, monitor, listen } }: Settings): Promise<void> {
   if (dataDir === undefined || existsSync(dataDir)) return
   const wanted = [
     ['--http', typeof http === 'object' ? http.listen : http],
     ['--monitor', typeof monitor === 'object' ? monitor.listen : monitor],
-    // Without a port it may be another one than the usual.
+    // Without an explicit port, the node can fall back to a free one.
     ['--listen', listen !== undefined && /:\d+$/.test(listen) ? listen : undefined],
   ] as const
   const { port } = await import('../doctor/machine-checks.ts')
@@ -191,7 +192,10 @@ async function checkPorts({ dataDir, node: { http, monitor, listen } }: Settings
   }
 }
 
-/** Undefined: the node runs no commands, or all. `complete`: no more are allowed by the start. */
+/**
+ * Creates the shell handler for an allowlist. Returns undefined if all commands or none are allowed. `complete`
+ * resolves once startup has filled the allowlist.
+ */
 async function commandHandler(
   { allowed, node: { listen, join } }: Settings,
   complete: Promise<void>,
@@ -202,7 +206,7 @@ async function commandHandler(
     import('../../adapters/shell/shell.ts'),
   ])
   const handler = shellHandler({ allow: allowed, complete })
-  // Another node of a mesh may run what this one does not.
+  // In a mesh, do not reject commands at scheduling time, because another node may allow them.
   if (listen !== undefined || join !== undefined) return handler
   let isComplete = false
   void complete.then(() => {
@@ -222,8 +226,8 @@ function placeOf({ dataDir, store }: Settings): string {
 }
 
 /**
- * Of a node that is alone those count as well whose last run has ended since the start. `why`: no more of them could be
- * counted, which is no reason to end.
+ * Counts the stored tasks. A standalone node also counts the tasks that have finished since startup. A transient error
+ * must not stop the node, so it yields a partial count with the message in `why`.
  */
 export async function countKept(
   node: Pick<Node, 'tasks' | 'runs' | 'address'>,
@@ -249,7 +253,10 @@ export async function countKept(
 
 const AGAIN_MS = 1000
 
-/** A node that ended while its mesh is slow to come back would help nobody. What a start schedules has ids, so it may be asked for again. */
+/**
+ * Retries a startup step after transient errors, so that the node survives a slowly recovering mesh. Retrying is safe
+ * because the scheduled tasks have IDs.
+ */
 function untilTaken<T>(report: UpReport, work: () => Promise<T>): Promise<T> {
   const waits = ({ message }: Error): void =>
     report.warn(`Startup is delayed and will be retried: ${message}`)
@@ -262,7 +269,7 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
     await node.schedule(tasks as never)
   } catch (error) {
     if (isCarillonError(error, 'CLOSED')) throw error
-    // Some of a list may be there: without ids those would come twice.
+    // Part of the batch may already be stored. Retry only if every task has an ID or key that prevents duplicates.
     if (mayPass(error) && tasks.every(task => 'id' in task || 'key' in task)) throw error
     const { message } = faultOf(error)
     throw wrongUse(`Cannot schedule the tasks exported by ${path}: ${message}`)
@@ -270,7 +277,7 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
 }
 
 async function tellStopping(node: Node, report: UpReport, graceMs: number, signal: string): Promise<void> {
-  // Sent before the close, over the same channel: so it counts the runs of this moment.
+  // This request precedes the close on the same channel, so it counts the runs in flight when the signal arrived.
   const running = await node.status().then(
     status => status.runs.running,
     () => 0,
