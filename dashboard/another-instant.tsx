@@ -1,4 +1,4 @@
-/** Asks why a task ran at an instant, or did not, or whether it will. */
+/** A form that opens the explanation of whether a task ran, or will run, at a chosen time. */
 
 import type { JSX } from 'preact'
 import { hrefOf } from './place.ts'

@@ -1,4 +1,4 @@
-/** The ranges of the ring as arcs around its middle. */
+/** Geometry for drawing the hash ring as SVG arcs. */
 
 import type { RingView } from '../src/model/task/views.ts'
 
@@ -11,7 +11,7 @@ export interface Arc {
   readonly owner: number | null
 }
 
-/** Neighbours with the same owner are one. */
+/** Merges adjacent ranges with the same owner into one arc. */
 export function arcsOf(owners: RingView['owners']): Arc[] {
   const arcs: Arc[] = []
   for (const [range, owner] of owners.entries()) {
@@ -22,9 +22,9 @@ export function arcsOf(owners: RingView['owners']): Arc[] {
   return arcs
 }
 
-/** From the top, clockwise; `from` and `to` are parts of the whole. */
+/** Returns an SVG path. `from` and `to` are fractions of the circle, clockwise from the top. */
 export function arcPath(from: number, to: number): string {
-  // A whole turn would end where it begins, and be nothing.
+  // Stop just short of a full circle, because SVG draws nothing if an arc ends at its start.
   const end = Math.min(to, from + 0.9999)
   const at = (part: number, radius: number): string => {
     const angle = 2 * Math.PI * part

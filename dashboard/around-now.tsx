@@ -1,4 +1,7 @@
-/** What was, now, and what comes: a line for each schedule. Each line is a link with its story in words. */
+/**
+ * The overview's timeline of recent and upcoming runs, with one row per schedule. Each row has a link with a text
+ * summary for screen readers.
+ */
 
 import type { JSX } from 'preact'
 import { type Line, type Piece, piecesOf } from './lines.ts'
@@ -99,7 +102,10 @@ function PieceOf({ piece, y, width }: { piece: Piece; y: number; width: number }
   )
 }
 
-/** A run goes on from its shape to now: thick while it runs, thin while it waits. */
+/**
+ * Draws an unfinished run as a bar that extends to now. The bar is thick if the run is running and thin if it is
+ * waiting.
+ */
 function OpenPiece({ piece, y, width }: { piece: Piece; y: number; width: number }): JSX.Element {
   const { from, to, outcome } = piece
   const [x, high] = [Math.max(5, from * width), outcome === 'running' ? 6 : 1.6]

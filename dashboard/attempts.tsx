@@ -1,4 +1,4 @@
-/** The attempts of a run on a time line, a line for each node: who began when, and how that ended. */
+/** Draws the attempts of a run on a timeline, with one row per node. */
 
 import type { JSX } from 'preact'
 import type { AttemptView } from '../src/model/task/views.ts'
@@ -11,7 +11,7 @@ import { lengthText, nodeText, secondsText } from './words.ts'
 const LINE_PX = 26
 const BAR_PX = 13
 const LEFT = 84
-/** The last seconds have room for a label. */
+/** Leaves room for the last axis label. */
 const RIGHT = 12
 
 export function Attempts({
@@ -19,7 +19,7 @@ export function Attempts({
   attempts,
   now,
 }: {
-  /** The instant that they are for. */
+  /** The run's scheduled time. */
   at: number
   attempts: readonly AttemptView[]
   now: number

@@ -1,4 +1,4 @@
-/** A backfill: the days are chosen, and the dialog tells what would run before anything does. */
+/** The backfill dialog. It previews the occurrences of the chosen days before the user starts the backfill. */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'

@@ -1,4 +1,4 @@
-/** The same call for many tasks: some at a time, and what was refused is counted, not thrown. */
+/** Makes the same API call for many tasks with limited concurrency. Failures are counted instead of thrown. */
 
 import { errorOf } from './mesh.ts'
 
@@ -7,7 +7,7 @@ const AT_ONCE = 8
 export interface Outcomes {
   readonly done: number
   readonly refused: number
-  /** The first reason. */
+  /** The message of the first failure. */
   readonly why: string | undefined
 }
 

@@ -1,4 +1,4 @@
-/** The calendars of the mesh, as far as the page has needed them: it computes the instants of tasks itself. */
+/** Caches the mesh's calendars, which the dashboard needs to compute occurrences in the browser. */
 
 import type { HttpClient } from '../src/http/client.ts'
 import { byName, type CalendarsByName } from '../src/model/task/schedule/calendars/calendar.ts'
@@ -6,25 +6,26 @@ import { foreseenRecurrence, type Recurrence } from '../src/model/task/schedule/
 import { calendarsOf, type RecurringSchedule } from '../src/model/task/schedule/schedule.ts'
 import type { TaskView } from '../src/model/task/views.ts'
 
-/** Pages of tasks that are read one after the other ask once, ms. */
+/** Lets consecutive pages of tasks share one calendar request. */
 const FRESH_MS = 3000
 
 export let calendars: CalendarsByName = new Map()
 let askedAt = 0
 
-/** Asks for them, if one of the tasks names some; without tasks in any case. */
+/** Refreshes the cache if any of the tasks uses a calendar. Always refreshes if `tasks` is omitted. */
 export async function learnCalendars(
   calls: Pick<HttpClient, 'calendars'>,
   tasks?: ReadonlyArray<TaskView | null>,
 ): Promise<void> {
   const isNeeded = tasks?.some(task => task !== null && calendarsOf(task.schedule).length > 0) ?? true
   if (!isNeeded || (tasks !== undefined && Date.now() - askedAt < FRESH_MS)) return
-  // Tasks are shown all the same, with the next instant that their nodes tell. A node of an earlier version has no calendars.
+  // On failure, tasks are still shown with the next occurrence that the node reports. Earlier versions have no calendar
+  // API.
   calendars = await calls.calendars.list().then(byName, () => calendars)
   askedAt = Date.now()
 }
 
-/** With its calendars and skips; without instants while a calendar is missing. */
+/** Returns the recurrence with calendars and skips applied. It has no occurrences while a calendar is missing. */
 export function instantsOf(schedule: RecurringSchedule, id: string): Recurrence {
   return foreseenRecurrence(schedule, id, calendars)
 }

@@ -1,4 +1,4 @@
-/** A small chart over time: uPlot, in the colours of the page. Its legend has the values under the pointer. */
+/** A small uPlot time series chart in the dashboard's colours. The legend shows the values under the pointer. */
 
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
@@ -8,7 +8,7 @@ import { clockText } from './words.ts'
 
 export interface Series {
   readonly label: string
-  /** The name of a colour in style.css. */
+  /** The name of a CSS colour variable in style/base.css. */
   readonly tone: string
   readonly values: readonly (number | null)[]
   readonly isFilled?: boolean
@@ -34,9 +34,9 @@ export function Chart({
 }: {
   at: readonly number[]
   series: readonly Series[]
-  /** Of a value. */
+  /** Formats a value for the axis and the legend. */
   text: (value: number) => string
-  /** All of it in a sentence, for who does not see it. */
+  /** A one-sentence summary for screen readers. */
   about: string
   isLogarithmic?: boolean
 }): JSX.Element {
@@ -50,7 +50,7 @@ export function Chart({
   useEffect(() => {
     if (place.current === null || width === 0) return undefined
     const element = place.current
-    // A canvas does not know light-dark(): the colour is asked of an element that has it.
+    // A canvas cannot resolve light-dark(), so read the computed colour from an element.
     const colourOf = (tone: string): string => {
       element.style.color = `var(--${tone})`
       const { color } = getComputedStyle(element)
@@ -69,7 +69,7 @@ export function Chart({
         label,
         stroke: colourOf(tone),
         width: 1.7,
-        // A minute between two without any has no line to be seen by.
+        // Draw a dot for each value that has no neighbours, because no line would show it.
         points: { show: true, size: 4, fill: colourOf(tone), filter: isolated },
         ...(isFilled ? { fill: `color-mix(in srgb, ${colourOf(tone)} 16%, transparent)` } : {}),
         value: (_: uPlot, value: number | null) => (value === null ? 'none' : latest.current.text(value)),
@@ -78,7 +78,7 @@ export function Chart({
         {
           width: latest.current.width,
           height: HEIGHT,
-          // The last text of the axis needs half of its width.
+          // Leave room for the right half of the last axis label.
           padding: [8, 16, 0, 0],
           legend: { show: false },
           cursor: { y: false, points: { show: false }, drag: { x: false, y: false, setScale: false } },
@@ -103,7 +103,7 @@ export function Chart({
                 splits: (_, __, least, most) => DECADES.filter(ms => ms >= least && ms <= most),
               }),
               space: 34,
-              // Runs have no halves.
+              // Use integer ticks, because run counts are never fractional.
               incrs: WHOLE,
               values: (_, ticks) => ticks.map(tick => (tick === null ? '' : latest.current.text(tick))),
             },

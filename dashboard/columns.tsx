@@ -1,14 +1,14 @@
-/** The head of a list of tasks or runs. On a small screen its rows are lines of text, and have none. */
+/** The header of a task or run table. Small screens show the rows as text, without a header. */
 
 import type { ComponentChildren, JSX } from 'preact'
 
 export interface Column {
   readonly title: string
-  /** The style of its cells, too. */
+  /** The CSS class, which the column's cells use too. */
   readonly class: string
 }
 
-/** `children`: cells before the columns. */
+/** `children` are extra header cells that precede the columns. */
 export function Head({
   columns,
   children,

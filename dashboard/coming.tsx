@@ -1,4 +1,4 @@
-/** The next instants of a schedule, and the nights on which clocks change. */
+/** Lists a schedule's next occurrences and the daylight saving transitions in its time zone. */
 
 import type { JSX } from 'preact'
 import {
@@ -39,7 +39,7 @@ export function Coming({
   )
 }
 
-/** The two nights of the next year. */
+/** Explains how the next two daylight saving transitions affect the schedule. */
 function Nights({
   schedule,
   now,

@@ -1,4 +1,4 @@
-/** The browser's own dialog: it holds the focus, and Escape closes it. */
+/** Modal dialogs based on the native `<dialog>`, which traps focus and closes on Escape. */
 
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'

@@ -1,6 +1,7 @@
 /**
- * What somebody writes into the form of a task, as texts, and the options that come of it. The check is that of `node.schedule()`: the same
- * code of src, with the same words. What was not touched stays as the task has it, also where the form has no field for it.
+ * A draft holds the text of the task form's fields. This file converts drafts to task options and validates them with
+ * the same code as `node.schedule()`. Options that the user did not edit keep their values, including those that have
+ * no form field.
  */
 
 import { CarillonError } from '../src/errors.ts'
@@ -19,7 +20,7 @@ import { calendars } from './calendars.ts'
 import { errorOf } from './mesh.ts'
 import { exactLength, ZONE } from './words.ts'
 
-/** Tasks of the page have it: whatever has it, no program puts back as it was. */
+/** The tag of tasks created in the dashboard. It shows that no application will overwrite the task at startup. */
 export const BY_HAND = 'by-hand'
 
 export type When = 'now' | 'after' | 'at' | 'every' | 'cron' | 'rrule' | 'when'
@@ -64,7 +65,7 @@ const EMPTY = {
 export type Draft = Readonly<typeof EMPTY>
 export type Field = keyof Draft
 
-/** Of a new task. */
+/** Returns the draft for a new task. */
 export function emptyDraft(more: Partial<Draft> = {}): Draft {
   return { ...EMPTY, ...more }
 }
@@ -72,7 +73,7 @@ export function emptyDraft(more: Partial<Draft> = {}): Draft {
 export function draftOf(task: TaskView): Draft {
   const { schedule, policy, payload } = task
   const { retry, timeoutMs, misfire, keep } = policy
-  // The zone of this browser would move the days of its calendars.
+  // A task with calendars but no zone uses UTC. Defaulting to the browser's zone would shift its calendar days.
   const tz = ('tz' in schedule ? schedule.tz : undefined) ?? (calendarsOf(schedule).length > 0 ? 'UTC' : ZONE)
   const {
     start,
@@ -126,14 +127,14 @@ const TIMES: readonly Field[] =
   'when after at every from cron rrule awaited tz gap twice start end max jitter first except only otherwise'.split(
     ' ',
   ) as Field[]
-/** The options that these fields stand for. */
+/** The task options that correspond to `TIME_FIELDS`. */
 const TIME_OPTIONS =
   'after at every from anchor cron rrule when tz dst start end max jitter first except only otherwise'.split(
     ' ',
   )
 const RETRIES: readonly Field[] = ['attempts', 'retryKind', 'retryBase', 'retryMaxDelay']
 
-/** Throws INVALID for a payload that is no JSON; the rest is checked by `checked`. */
+/** Throws INVALID if the payload is not JSON. `validateDraft` checks everything else. */
 export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
   const before = task === undefined ? EMPTY : draftOf(task)
   const isNew = (...fields: readonly Field[]): boolean => fields.some(field => draft[field] !== before[field])
@@ -166,9 +167,9 @@ export function optionsOf(draft: Draft, task?: TaskView): TaskOptions {
   }) as TaskOptions
 }
 
-/** Those with which a task is scheduled again as it is. */
+/** Returns the options that reschedule the task without changing it. */
 export function knownOptions(task: TaskView): TaskOptions {
-  // A task with a key would stay as it is. How often it fired is counted on by its node.
+  // With `keyTtl`, the update would be ignored as a duplicate. The node preserves the occurrence count itself.
   const { keyTtl: _, occurrences: _fired, paused: _paused, ...options } = exportedTask(task)
   return options
 }
@@ -207,7 +208,7 @@ function timesOf(draft: Draft, anchor: TaskOptions['anchor']): object {
   return { every: every.trim(), from, anchor, tz: hasLocal ? tz : undefined, ...limits }
 }
 
-/** No retry is the only one that an at-most-once task takes. */
+/** At-most-once tasks accept only `retry: false`. */
 function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: Draft): unknown {
   if (guarantee === 'at-most-once' || attempts.trim() === '1') return false
   return given({
@@ -218,18 +219,17 @@ function retryOf({ guarantee, attempts, retryKind, retryBase, retryMaxDelay }: D
   })
 }
 
-/** A text that is no number stays one, so that the check names it. */
+/** Non-numeric text is returned unchanged, so that the validation error can quote it. */
 function numberOf(text: string): number | string | undefined {
   const written = some(text)
   return written === undefined || Number.isNaN(Number(written)) ? written : Number(written)
 }
 
-/** What is left empty is not given. */
 function some(text: string): string | undefined {
   return text.trim() === '' ? undefined : text.trim()
 }
 
-/** Throws INVALID, also for a number that parsing would round. */
+/** Throws INVALID for malformed JSON and for numbers that would lose precision. */
 export function payloadOf(text: string, field = 'payload'): unknown {
   if (text.trim() === '') return undefined
   try {
@@ -252,7 +252,7 @@ export interface Checked {
   readonly error?: CarillonError
 }
 
-/** As `node.schedule()` would take it now. `isWhole`: also a name and an id that are not written yet are asked for. */
+/** Validates the draft as `node.schedule()` would. An empty handler name is tolerated unless `isComplete` is set. */
 export function checked(draft: Draft, task: TaskView | undefined, now: number, isWhole = false): Checked {
   try {
     const options = optionsOf(draft, task)
@@ -278,13 +278,13 @@ const FIELD_OF: Readonly<Record<string, Field>> = {
   when: 'awaited',
 }
 
-/** The field of the form at which an error is told. */
+/** Returns the form field next to which the error is shown. */
 export function fieldOf({ field = '' }: CarillonError): Field | undefined {
   const [top = ''] = field.split(/[.[]/)
   return FIELD_OF[field] ?? FIELD_OF[top] ?? (Object.hasOwn(EMPTY, top) ? (top as Field) : undefined)
 }
 
-/** As an input of the kind datetime-local has it. */
+/** Formats a time for an `<input type="datetime-local">`. */
 export function localText(at: number, tz: string): string {
   const { year, month, day, hour, minute, second } = localFields(tz, Math.floor(at))
   const two = (value: number): string => String(value).padStart(2, '0')

@@ -1,11 +1,14 @@
-/** How the runs of a period ended, in a sentence. */
+/** Summarizes the outcomes of a period's runs in one sentence. */
 
 import { RUN_ENDS } from '../src/model/task/states.ts'
 import type { RunCount } from '../src/model/task/views.ts'
 import type { ErrorGroup } from './error-groups.ts'
 import { counted, numberText } from './words.ts'
 
-/** Runs that failed and ran again since need nobody: they are counted apart. `isWhole`: `groups` has all that still stand. */
+/**
+ * Failed runs that were since retried need no attention, so they are counted separately. `isComplete` means that
+ * `groups` contains every unresolved failure.
+ */
 export function endsText(
   counts: readonly RunCount[],
   groups: readonly ErrorGroup[],

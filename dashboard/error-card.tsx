@@ -1,4 +1,7 @@
-/** Runs that failed alike: why, and how one, some or all of them run again, also with another payload. */
+/**
+ * A card for runs that failed with the same error. The user can retry some or all of them, optionally with an edited
+ * payload.
+ */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'

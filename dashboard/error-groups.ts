@@ -1,4 +1,4 @@
-/** Failed runs of the same handler whose errors are alike, as one: alike is what `carillon failures` takes for the same error. */
+/** Groups failed runs by handler and error, using the same rule as `carillon failures`. */
 
 import { errorPattern } from '../src/http/contract.ts'
 import type { RunView } from '../src/model/task/views.ts'
@@ -9,7 +9,7 @@ export interface ErrorGroup {
   readonly runs: readonly [RunView, ...RunView[]]
 }
 
-/** The largest first. A run that failed again counts once, by its last end. */
+/** Returns the groups, largest first. A run that failed repeatedly counts once, under its latest error. */
 export function errorGroups(failed: readonly RunView[]): ErrorGroup[] {
   const seen = new Set<string>()
   const latest = failed.filter(({ id }) => !seen.has(id) && seen.add(id))

@@ -1,15 +1,18 @@
-/** The filters of a list, which are in the URL. */
+/** The filter controls of a list. Their values are stored in the URL. */
 
 import type { ComponentChildren, JSX } from 'preact'
 import { hrefOf, type Place } from './place.ts'
 import { goTo } from './use-place.ts'
 
-/** Back leads to the filters before, but not to each letter of a word. */
+/**
+ * Changing the state adds a browser history entry. Text filters replace the entry, so that Back does not step through
+ * keystrokes.
+ */
 export function setFilter({ view, query }: Place, field: string, value: string): void {
   goTo(hrefOf(view, undefined, { ...query, [field]: value }), field !== 'state')
 }
 
-/** By state, handler and tag. `children`: filters before them; `behind`: buttons after them. */
+/** Renders the state, handler and tag filters. `children` appear before them and `behind` after them. */
 export function Filters({
   place,
   title,
@@ -18,7 +21,7 @@ export function Filters({
   behind,
 }: {
   place: Place
-  /** Of the states. */
+  /** The label of the state selector. */
   title: string
   states: readonly string[]
   children?: ComponentChildren

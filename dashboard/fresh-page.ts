@@ -1,7 +1,7 @@
 /**
- * A page that is out of date is loaded anew. Its policy names the nodes that it may call, so it could not go on with one that has joined
- * since; and after an update its script is that of an earlier version. That happens when the view changes, which draws all anew anyway, or
- * when nobody has touched the page for a while, and only while the node that served it answers.
+ * Reloads the dashboard when the node serves a newer version. The Content Security Policy lists the nodes that the
+ * dashboard may call, so failing over to a new node needs a reload. So does an upgrade. The reload happens on
+ * navigation or when the user is idle, and only while the serving node responds.
  */
 
 import { useEffect, useRef } from 'preact/hooks'
@@ -9,12 +9,15 @@ import { useMesh } from './mesh.ts'
 import type { Place } from './place.ts'
 
 const LOOK_MS = 60_000
-/** Once nodes have come or gone it looks so soon, and then ever later: they tell of their APIs within seconds. */
+/**
+ * The delay before the first check after a membership change. It doubles after each check. Nodes announce their APIs
+ * within seconds.
+ */
 const SOON_MS = 2000
 const IDLE_MS = 60_000
 const LOADED_FOR = 'carillon-loaded-for'
 const TOUCHES = ['pointerdown', 'keydown', 'wheel', 'touchmove'] as const
-/** What somebody would lose: a dialog, the form of a task, picked tasks, a field that is written in. */
+/** Matches the work that a reload would discard: a dialog, the task form, a selection or a focused input. */
 const AT_WORK = 'dialog, .making, .bulk, input:focus, textarea:focus'
 
 export function useFreshPage({ view, id }: Place): void {
@@ -51,17 +54,20 @@ export function useFreshPage({ view, id }: Place): void {
     }
   }, [mesh])
   useEffect(() => {
-    // The node may have gone since it was asked.
+    // Check again, because the node may have stopped since the last check.
     if (newer.current !== undefined) void newerVersion().then(loadAnew)
   }, [view, id])
 }
 
-/** The version of this page, its policy included; undefined: the browser does not tell. */
+/**
+ * The version of the loaded page, which covers its security policy. Undefined if the browser does not expose
+ * Server-Timing.
+ */
 const own = (
   performance.getEntriesByType('navigation')[0] as PerformanceNavigationTiming | undefined
 )?.serverTiming?.find(({ name }) => name === 'page')?.description
 
-/** What the node serves now; undefined: the same, or it does not answer. */
+/** Returns the version that the node now serves, or undefined if it is unchanged or the node does not respond. */
 async function newerVersion(): Promise<string | undefined> {
   try {
     const { ok, headers } = await fetch(location.pathname, { method: 'HEAD', cache: 'no-store' })
@@ -73,7 +79,7 @@ async function newerVersion(): Promise<string | undefined> {
 }
 
 function loadAnew(version: string | undefined): void {
-  // Behind one address there may be nodes with different pages: none is loaded for the same version twice.
+  // Do not reload twice in a row for one version, because nodes behind a load balancer may serve different versions.
   if (version === undefined || sessionStorage.getItem(LOADED_FOR) === version) return
   if (document.querySelector(AT_WORK) !== null) return
   sessionStorage.setItem(LOADED_FOR, version)

@@ -1,4 +1,4 @@
-/** What people call a task: its id, or for a line of a crontab, whose id is made of numbers, its command. */
+/** A task's display label is its ID. Crontab tasks have hashed IDs, so they show their command instead. */
 
 import { commandOf, isNamed } from '../src/model/task/task-label.ts'
 import type { TaskView } from '../src/model/task/views.ts'

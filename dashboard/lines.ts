@@ -1,6 +1,7 @@
 /**
- * The lines of the overview: one for each recurring task, and one for all tasks of a handler that run once. A line has what was and
- * what comes, cut into slots of a few pixels: where several instants share one, the worst is shown, and how many there are.
+ * Computes the rows of the overview's timeline. Each recurring task has a row, and one-shot tasks share a row per
+ * handler. A row is divided into slots of a few pixels. A slot with several runs records their count and shows the
+ * worst outcome.
  */
 
 import type { TaskView } from '../src/model/task/views.ts'
@@ -12,7 +13,7 @@ import type { Span } from './span.ts'
 
 export interface Line {
   readonly key: string
-  /** Of a recurring task. */
+  /** The task ID, if the row is for a recurring task. */
   readonly task: string | undefined
   readonly name: string
   readonly runs: readonly SeenRun[]
@@ -20,24 +21,24 @@ export interface Line {
   readonly worst: Outcome
 }
 
-/** One shape, or a bar where the same outcome fills several slots. */
+/** A single marker, or a bar if consecutive slots have the same outcome. */
 export interface Piece {
-  /** 0 to 1 in the span: the middles of its first and last slot. */
+  /** `from` and `to` are the centres of the first and last slot, as fractions of the time span. */
   readonly from: number
   readonly to: number
   readonly outcome: Outcome
   readonly count: number
-  /** It goes on: up to now. */
+  /** True for unfinished runs, whose segment extends to now. */
   readonly isOpen?: boolean
 }
 
-/** So many slots in a row are a bar. */
+/** The minimum number of consecutive slots that are drawn as a bar. */
 const BAR_SLOTS = 4
 
-/** Instants of one task in a span, at most: more are closer together than a pixel. */
+/** The maximum number of occurrences per task. More would be less than a pixel apart. */
 const NEXT_MAX = 2000
 
-/** The next scheduled instants of a task up to `until`, from the one that its node has stored. */
+/** Returns a task's occurrences from its stored `nextAt` up to `until`. */
 export function nextInstants(
   { id, nextAt, schedule, state }: TaskView,
   until: number,
@@ -56,7 +57,7 @@ export function nextInstants(
   return instants
 }
 
-/** Those that need a look first, then those that come soonest. */
+/** Returns the rows with problems first, and then the others by next occurrence. */
 export function linesOf(tasks: readonly TaskView[], runs: Iterable<SeenRun>, span: Span): Line[] {
   const byTask = new Map(tasks.map(task => [task.id, task]))
   const lines = new Map<string, { task: string | undefined; name: string; runs: SeenRun[]; next: number[] }>()
@@ -98,7 +99,7 @@ export function linesOf(tasks: readonly TaskView[], runs: Iterable<SeenRun>, spa
     )
 }
 
-/** What is well is in the order of its next instant. */
+/** All healthy outcomes share rank 0, so those rows are sorted by next occurrence. */
 function rankOf(outcome: Outcome): number {
   return Math.max(0, OUTCOMES.indexOf(outcome) - OUTCOMES.indexOf('running'))
 }
@@ -119,7 +120,7 @@ export function piecesOf(line: Line, span: Span, slots: number, now: number): Pi
     else open.set(outcome, [...(open.get(outcome) ?? []), run])
   }
   for (const at of line.next) add(at, 'next')
-  // What has not ended may have begun long before: it goes from there to now, the oldest for all.
+  // Unfinished runs may predate the span. Draw one segment per outcome, from its oldest run to now.
   const placeOf = (at: number): number => Math.max(0, (at - span.from) / (span.to - span.from))
   const pieces = [...open].map(([outcome, runs]): Piece => {
     const from = placeOf(Math.min(now, ...runs.map(({ scheduledAt }) => scheduledAt)))

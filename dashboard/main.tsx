@@ -1,4 +1,4 @@
-/** The frame around all views: who is signed in, where one can go, and whether the page is live. */
+/** The dashboard's entry point and layout: sign-in, navigation and connection status. */
 
 import { type JSX, render } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
@@ -26,7 +26,7 @@ import { learnNames, nodeText, secondsText, ZONE } from './words.ts'
 const VIEWS: readonly {
   readonly view: string
   readonly title: string
-  /** The view that leads to this one, which has no link of its own in the frame. */
+  /** The parent view, for a view that has no navigation link of its own. */
   readonly within?: string
   readonly show: (place: Place) => JSX.Element
 }[] = [
@@ -52,9 +52,9 @@ const VIEWS: readonly {
   { view: 'mesh', title: 'Mesh', show: () => <MeshPage /> },
 ]
 
-/** In place of a token, where the app has let its user in. */
+/** The placeholder token that is used when the host application authenticates the user. */
 const BY_APP = ''
-/** A tab that is busy has so long to give its token, while the form is shown, ms. */
+/** How long the sign-in form keeps waiting for a busy tab to share its token. */
 const LATE_TAB_MS = 5000
 
 function Page({ first }: { first: string | undefined }): JSX.Element {
@@ -158,7 +158,7 @@ function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
   )
 }
 
-/** `/` leads to the search from everywhere. */
+/** The `/` key focuses the task search from any view. */
 function search(event: KeyboardEvent): void {
   const isWriting =
     event.target instanceof Element && event.target.closest('input, textarea, select, dialog') !== null
@@ -167,7 +167,7 @@ function search(event: KeyboardEvent): void {
   const field = document.getElementById('find')
   if (field !== null) return field.focus()
   goTo(hrefOf('tasks'))
-  // The view is drawn first.
+  // Wait for the task list to render.
   setTimeout(() => document.getElementById('find')?.focus(), 50)
 }
 
@@ -175,14 +175,14 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
   const mesh = useMesh()
   const silentSince = useSilence()
   const { error } = useLoaded('connection', signal => mesh.calls.caller({ signal }), 5000)
-  // Here, where another address is noticed within seconds.
+  // The key includes the URL, so the node's name is reloaded within seconds of a failover.
   const { value: status } = useLoaded(`node ${mesh.url}`, signal => mesh.calls.status({ signal }), 60_000)
   const isOut = error?.code === 'UNAUTHORIZED'
   useEffect(() => {
     if (!isOut) return undefined
-    // The token may be one for a single node, which may come back.
+    // The token may be valid only on the original node, so wait for that node to return.
     if (mesh.url !== BASE) return mesh.stayAtOrigin()
-    // A node that has just lost others may not know the token yet.
+    // Delay the sign-out, because a node that has just lost its peers may not know the token yet.
     const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
     return () => clearTimeout(timer)
   }, [isOut])
@@ -209,7 +209,10 @@ function nodeOf({ mesh, store, name }: StatusView): string {
   return own === undefined ? (name ?? store.slice(0, 8)) : nodeText(own.node)
 }
 
-/** Undefined: the app has refused this user. Whatever else fails is told by the page, which tries again. */
+/**
+ * Returns undefined if the host application rejects the user. Other errors are left to the views, which show them and
+ * retry.
+ */
 function byApp(): Promise<string | undefined> {
   return new Mesh(BASE, undefined).calls.caller().then(
     () => BY_APP,

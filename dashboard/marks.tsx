@@ -1,9 +1,9 @@
-/** The shapes of outcomes, in a legend, in a text, and on a line. */
+/** The icons for run outcomes, used in legends, text and timelines. */
 
 import type { JSX } from 'preact'
 import { OUTCOME_WORDS, type Outcome } from './outcomes.ts'
 
-/** `size`: half of its width. */
+/** `size` is half the icon's width. */
 export function Shape({
   outcome,
   x,
@@ -82,7 +82,7 @@ export function Shape({
   }
 }
 
-/** With its word, which may be there only for who does not see it. */
+/** An outcome icon with its label. Without `isNamed`, the label is available only to screen readers. */
 export function Mark({
   outcome,
   word = OUTCOME_WORDS[outcome],

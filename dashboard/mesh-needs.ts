@@ -1,13 +1,16 @@
-/** What is wrong with the mesh itself, each trouble once: a node that is away has copies missing, which is no second one. */
+/**
+ * Derives the issues of the mesh itself. Each cause is reported once, so the replicas missing due to an unreachable
+ * node are not a separate issue.
+ */
 
 import { UNHEARD } from '../src/model/task/freeze.ts'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
 import type { Need } from './needs.ts'
 import { counted, lengthText, MEMBER_STATES, nodeText, numberText, sentence } from './words.ts'
 
-/** Tasks come by the clock of their node, so people see this. */
+/** Each node starts tasks by its own clock, so users notice a skew of this size. */
 const SKEW_MS = 500
-/** A call takes a while as well. */
+/** The tolerance for the browser's clock is larger, because the measurement includes request latency. */
 const BROWSER_SKEW_MS = 10_000
 
 export function meshNeeds({ mesh, now: nodeNow }: StatusView, ring: RingView | null, now: number): Need[] {

@@ -1,4 +1,4 @@
-/** The mesh itself: its nodes, who owns what, copies under way, clocks and versions, and what to do about each trouble. */
+/** The Mesh view: nodes, range ownership, replica transfers, clocks, versions and current issues. */
 
 import type { JSX } from 'preact'
 import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
@@ -32,7 +32,7 @@ export function MeshPage(): JSX.Element {
     5000,
     ({ type }) => type === 'member' || type === 'refused' || type === 'gap',
   )
-  // The overview asks for the same.
+  // While disconnected, fall back to the overview's cached data, which has the same fields.
   const value = own ?? mesh.recall<Facts>('overview')?.value
   if (value === undefined)
     return (
@@ -163,7 +163,7 @@ function skewText(ms: number): string {
   return Math.abs(ms) < 1 ? 'none' : `${lengthText(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
 }
 
-/** What is no trouble, and good to know. */
+/** Shows background information about the mesh's configuration. */
 function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   const { quorum, stores, ranges } = mesh
   if (quorum === null) return null

@@ -1,4 +1,7 @@
-/** The mesh as the page calls it: the client of the HTTP API, pages of tasks, and the events of the mesh for all views together. */
+/**
+ * The dashboard's data layer: the HTTP client with failover, a shared event stream, an offline cache and the polling
+ * hook.
+ */
 
 import { createContext } from 'preact'
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
@@ -12,7 +15,7 @@ import type { MeshEvent } from '../src/model/wire/events.ts'
 import { learnCalendars } from './calendars.ts'
 
 const TIMEOUT_MS = 15_000
-/** Who looks at the page wants to know soon that nobody answers. */
+/** Requests are retried only briefly, so that the user quickly learns of an outage. */
 const REPEAT_MS = 4000
 const AGAIN_MS = 2000
 const OTHERS_MS = 60_000
@@ -31,32 +34,35 @@ export interface Page<T> {
   readonly after: string | null
 }
 
-/** What was loaded by views that are closed: so many, the latest. */
+/** The number of recent responses that are cached for display while disconnected. */
 const KNOWN_MAX = 30
-/** Looked at so soon again while there is no answer. */
+/** The delay before a failed load is retried. */
 const SILENT_AGAIN_MS = 3000
-/** Where the other nodes are called: also who signs in anew may need them. */
+/** The API URLs of the other nodes. They are stored at module level so that they survive a new sign-in. */
 let others: readonly string[] = []
 
 export class Mesh {
   readonly calls: HttpClient
   readonly #origin: string
-  /** Its one address leads to whichever instance is there. */
+  /**
+   * True if the dashboard is mounted in an application. Its single URL reaches any live instance, so no failover is
+   * needed.
+   */
   readonly #isInApp: boolean
   readonly #transport: Transport
   readonly #heard = new Set<(events: readonly MeshEvent[]) => void>()
   readonly #ended = new AbortController()
   readonly #known = new Map<string, Known<unknown>>()
-  /** Who asks, and gets no answer. */
+  /** One token for each view whose requests currently get no response. */
   readonly #unanswered = new Set<object>()
   #answeredAt = Date.now()
-  /** Since when somebody gets no answer; undefined: all do. */
+  /** The time of the last response before the current outage. Undefined while all views get responses. */
   silentSince: number | undefined
   readonly #toldOfSilence = new Set<() => void>()
   #isAtOrigin = false
   #waiting: MeshEvent[] = []
 
-  /** Throws INVALID for a text that is no token. Without one the app has let its user in. */
+  /** Throws INVALID for a malformed token. The token is undefined if the host application authenticates the user. */
   constructor(url: string, token: string | undefined, isInApp = false) {
     this.#origin = url
     this.#isInApp = isInApp
@@ -69,7 +75,7 @@ export class Mesh {
     this.calls = new HttpClient(this.#transport)
   }
 
-  /** The address of the node that answers: another one once that which served the page is gone. */
+  /** The URL of the node in use. After a failover, it differs from the node that served the dashboard. */
   get url(): string {
     return this.#transport.url
   }
@@ -93,7 +99,7 @@ export class Mesh {
     return { items: page.tasks.filter(task => !isHiddenAsEnded(task, filter)), after: page.after }
   }
 
-  /** Ended runs of all tasks, newest first. */
+  /** Fetches finished runs of all tasks, newest first. */
   async history(
     filter: Readonly<Record<string, string | undefined>>,
     limit: number,
@@ -110,13 +116,13 @@ export class Mesh {
     return { items: page.runs, after: page.after }
   }
 
-  /** Of each handler and hour, also of runs that are not kept one by one. */
+  /** Fetches run counts per handler and hour. They include runs whose details were not retained. */
   async counts(period: Readonly<Record<string, string>>, signal: AbortSignal): Promise<readonly RunCount[]> {
     const request = { query: period, signal }
     return (await this.#transport.request<{ counts: RunCount[] }>('GET', '/v1/runs/counts', request)).counts
   }
 
-  /** While there is no answer: what was last loaded by that key, also by a view that was closed since. */
+  /** Returns the last value loaded under the key, even by a closed view. Returns undefined while connected. */
   recall<T>(key: string): Known<T> | undefined {
     return this.silentSince === undefined ? undefined : (this.#known.get(key) as Known<T> | undefined)
   }
@@ -133,7 +139,7 @@ export class Mesh {
     return known
   }
 
-  /** A view gets no answer, until the returned function is called. */
+  /** Records that a view gets no response, until the returned function is called. */
   silent(): () => void {
     const who = {}
     this.#unanswered.add(who)
@@ -156,13 +162,13 @@ export class Mesh {
     for (const told of this.#toldOfSilence) told()
   }
 
-  /** Events in the batches in which the page draws them. */
+  /** Subscribes to mesh events, which are batched to limit rendering. Returns a function that unsubscribes. */
   listen(heard: (events: readonly MeshEvent[]) => void): () => void {
     this.#heard.add(heard)
     return () => this.#heard.delete(heard)
   }
 
-  /** Watches until `stop()`, whatever becomes of the node. */
+  /** Streams events until `stop()`, reconnecting after failures. */
   async watch(): Promise<void> {
     const { signal } = this.#ended
     const timer = setInterval(() => this.#tell(), 500)
@@ -178,10 +184,10 @@ export class Mesh {
         await seen.again
         for await (const event of this.calls.watch({ signal: seen.signal })) this.#waiting.push(event)
       } catch (error) {
-        // A node of an earlier version has no events.
+        // Earlier versions have no event stream.
         if (isCarillonError(error, 'NOT_FOUND')) return
       }
-      // Views look again for what they have missed.
+      // A `gap` event makes the views reload whatever they missed.
       this.#waiting.push({ type: 'gap', count: 0, at: Date.now(), node: '' })
       const isCut = !seen.signal.aborted
       seen.end()
@@ -193,26 +199,26 @@ export class Mesh {
     this.#ended.abort()
   }
 
-  /** The other nodes do not take this token. */
+  /** Disables failover. Called when the other nodes reject the token. */
   stayAtOrigin(): void {
     this.#isAtOrigin = true
     this.#transport.useUrls([this.#origin])
   }
 
-  /** Learns where the other nodes are called while one answers: later it may be too late to ask. */
+  /** Fetches the other nodes' URLs in advance, because they cannot be requested once this node has failed. */
   async #findOthers(): Promise<void> {
     if (this.#isInApp) return
     try {
       const members = await this.calls.members({ signal: this.#ended.signal })
       const away = members.filter(({ state, urls }) => state !== 'gone' && !urls.includes(this.#origin))
-      // The likeliest address of each comes before the second one of any.
+      // Try every node's preferred URL before any node's second URL.
       const most = Math.max(0, ...away.map(({ urls }) => urls.length))
       const urls = Array.from({ length: most }, (_, i) => away.flatMap(member => member.urls[i] ?? [])).flat()
-      // A page that came by TLS may call nobody without.
+      // Browsers block plain HTTP requests from an HTTPS page.
       others = [...new Set(urls)].filter(url => location.protocol !== 'https:' || url.startsWith('https:'))
       if (!this.#isAtOrigin) this.#transport.useUrls([this.#origin, ...others])
     } catch {
-      // A node of an earlier version does not know; those that are known stay.
+      // Keep the known URLs. Earlier versions do not have this route.
     }
   }
 
@@ -225,8 +231,8 @@ export class Mesh {
 }
 
 /**
- * A browser has six connections to a node for all tabs together, and a stream of events takes one: tabs that nobody sees give theirs back.
- * `again` resolves when the page is seen; `signal` is aborted once it has not been for a while.
+ * Lets hidden tabs release their event stream, because a browser allows only six connections per host across all tabs.
+ * `again` resolves when the tab is visible. `signal` aborts once the tab has been hidden for a while.
  */
 function seenPage(ended: AbortSignal): {
   readonly again: Promise<void>
@@ -260,7 +266,7 @@ export function useMesh(): Mesh {
   return mesh
 }
 
-/** Since when there is no answer; undefined: all is answered. */
+/** Returns the time of the last response during an outage, and undefined while connected. */
 export function useSilence(): number | undefined {
   const mesh = useMesh()
   const [since, setSince] = useState(mesh.silentSince)
@@ -271,14 +277,14 @@ export function useSilence(): number | undefined {
   return since
 }
 
-/** Has the frame say that this view gets no answer, while that is so. */
+/** Shows the "no response" banner for as long as `error` is a connectivity error. */
 export function useAnswered(error: unknown): void {
   const mesh = useMesh()
   const isSilent = error !== undefined && isSilence(error)
   useEffect(() => (isSilent ? mesh.silent() : undefined), [mesh, isSilent])
 }
 
-/** The node or its mesh gave no answer, which may pass; other errors are answers. */
+/** Returns true for transient errors in which the node or its mesh did not respond. */
 export function isSilence(error: unknown): boolean {
   return PASSING_THERE.has(errorOf(error).code)
 }
@@ -288,21 +294,27 @@ interface Known<T> {
   readonly at: number
 }
 
-/** For what somebody edits: it is not replaced while they write, and never one from before, which they would put back. */
+/**
+ * An interval that disables polling and the cache, for data that the user edits. A refresh would disturb the edit, and
+ * saving a cached value would restore stale data.
+ */
 export const ONCE = 2 ** 31 - 1
 
 export interface Loaded<T> {
-  /** That of the last answer, also while the next one is awaited or fails, and where a view is opened again while there is none. */
+  /**
+   * The last loaded value. It remains available during a reload or an error, and comes from the cache while
+   * disconnected.
+   */
   readonly value: T | undefined
-  /** When it was loaded. */
+  /** The time at which `value` was loaded. */
   readonly at: number | undefined
   readonly error: CarillonError | undefined
   readonly again: () => void
 }
 
 /**
- * What `load` gives: now, each `everyMs` while the page is visible, and soon after an event of the mesh for which `isNews` holds. `key`
- * says what is loaded; with another one the value begins anew.
+ * Calls `load` immediately, every `everyMs` while the tab is visible, and soon after a mesh event that matches
+ * `isRelevant`. `key` identifies the data, and changing it resets the value.
  */
 export function useLoaded<T>(
   key: string,

@@ -1,4 +1,4 @@
-/** One thing that needs somebody: what, why, and the next step as a button. */
+/** Cards for the issues that need an operator. Each shows the problem, its cause and buttons for the remedy. */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
@@ -17,7 +17,7 @@ export function Needs({
   again,
 }: {
   needs: readonly Need[]
-  /** What is to be seen is in this view already. */
+  /** Returns true for the current view, so that a card does not link to the view that shows it. */
   isHere?: (view: string) => boolean
   again: () => void
 }): JSX.Element | null {

@@ -1,4 +1,4 @@
-/** What needs somebody now, each with its reason and what to do. */
+/** Derives the issues that need an operator's attention, each with its cause and remedy. */
 
 import { frozenText, nodesText } from '../src/model/task/freeze.ts'
 import { hangingReason, hangingTitle, subjectOf } from '../src/model/task/hanging.ts'
@@ -9,7 +9,7 @@ import { labelOf } from './labels.ts'
 import { meshNeeds } from './mesh-needs.ts'
 import { counted, dateText, sentence, shortJson } from './words.ts'
 
-/** From so many in a row on it is not bad luck. */
+/** This many consecutive failures turn a warning into an error. */
 const FAILURES_BAD = 3
 
 export interface Need {
@@ -17,19 +17,19 @@ export interface Need {
   readonly isBad: boolean
   readonly title: string
   readonly reason: string
-  /** Tasks that failed for good, or whose latest run did: they can be run again. */
+  /** The IDs of tasks to offer for retry, because they are dead or their latest run failed. */
   readonly dead?: readonly string[]
-  /** A run that hangs: it can be ended. */
+  /** The ID of a hanging run to offer for cancellation. */
   readonly end?: string
-  /** Where to look on. */
+  /** The target of the "Details" link. */
   readonly see?: {
     readonly view: string
     readonly id?: string
     readonly query?: Readonly<Record<string, string>>
   }
-  /** It is a freeze, which can be ended. */
+  /** Set if the issue is a freeze, which the user can end. */
   readonly isFreeze?: true
-  /** A store that may be gone for good. */
+  /** The ID of an unreachable member to offer for removal. */
   readonly forget?: string
 }
 
@@ -37,28 +37,31 @@ export interface Facts {
   readonly status: StatusView
   readonly ring: RingView | null
   readonly dead: readonly TaskView[]
-  /** There are more than those. */
+  /** True if more dead tasks exist than `dead` lists. */
   readonly hasMoreDead: boolean
   /** Recurring tasks whose latest run failed. */
   readonly failing: readonly TaskView[]
-  /** The last error of some tasks, by their ids. */
+  /** The latest error by task ID, for a sample of the tasks. */
   readonly errors: ReadonlyMap<string, RunView['error']>
   /** The browser's clock. */
   readonly now: number
-  /** The same when the status was asked for; default: now. */
+  /** The browser's time when the status was requested. Defaults to `now`. */
   readonly askedAt?: number
 }
 
-/** Recurring tasks whose latest run failed. One that is paused is in somebody's hands already. */
+/**
+ * Returns the recurring tasks whose latest run failed. Paused tasks are excluded, because someone is already handling
+ * them.
+ */
 export function failingTasks(tasks: readonly TaskView[]): TaskView[] {
   return tasks.filter(({ state, lastRun }) => state !== 'dead' && state !== 'paused' && isFailing(lastRun))
 }
 
-/** Failed runs that are looked at, and tasks that are read for them. */
+/** Limits on the failed runs to scan and on the tasks to fetch for them. */
 const FAILED_RUNS = 200
 const TASKS_READ = 50
 
-/** Among more tasks than the page looks at, those that failed lately are found by their runs. */
+/** Uses the run history to find recently failed tasks that are not among the tasks already loaded. */
 export async function failedLately(
   { history, task }: FailedCalls,
   seen: readonly TaskView[],
@@ -82,7 +85,7 @@ export function isFailing(lastRun: LastRun | undefined): boolean {
   return lastRun?.state === 'failed' || lastRun?.state === 'unknown'
 }
 
-/** How often in a row: '7 times', and more than are counted as 'at least'. */
+/** Formats a count of consecutive failures, such as '7 times'. Adds 'at least' once the counter has reached its cap. */
 export function timesText(failures: number): string {
   return `${failures < FAILURES_MAX ? '' : 'at least '}${counted(failures, 'time')}`
 }
@@ -193,7 +196,7 @@ function heldNeeds({ held = [] }: StatusView): Need[] {
   }))
 }
 
-/** That of the first task whose error is known: tasks of one handler mostly fail alike. */
+/** Returns the first known error. The tasks of one handler usually fail for the same reason. */
 function errorOf(tasks: readonly TaskView[], errors: Facts['errors']): RunView['error'] {
   return tasks.map(({ id }) => errors.get(id)).find(error => error !== undefined)
 }

@@ -1,4 +1,6 @@
-/** The load of the next day, its herds, and what to do about them. */
+/**
+ * The Forecast view: the load of the next 24 hours, its spikes ("herds"), and an action that spreads them with jitter.
+ */
 
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
@@ -48,7 +50,7 @@ export function NextDay(): JSX.Element {
     void read(mesh, ended.signal, next => {
       if (next.isWhole) mesh.keep('forecast', next)
       if (next.error !== undefined) timer = setTimeout(again, ERROR_AGAIN_MS)
-      // One that is whole stays until the next one is.
+      // Keep showing the previous complete forecast until the new one is complete.
       setReading(before =>
         next.isWhole || before?.isWhole !== true ? next : { ...before, error: next.error ?? before.error },
       )

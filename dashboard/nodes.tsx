@@ -1,4 +1,4 @@
-/** The nodes of the mesh, and what share of the tasks each looks after. */
+/** The overview's list of mesh nodes, with the number of hash ranges that each owns. */
 
 import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/model/task/views.ts'

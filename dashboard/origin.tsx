@@ -1,4 +1,7 @@
-/** Who defines a task: what a program schedules at its start it puts back as it was, whatever was changed here. */
+/**
+ * Detects tasks that are defined in code or in a crontab. The next start or import reverts dashboard edits to such
+ * tasks.
+ */
 
 import type { JSX } from 'preact'
 import { rangePartOf } from '../src/lib/id-generator.ts'
@@ -6,8 +9,8 @@ import type { TaskView } from '../src/model/task/views.ts'
 import { BY_HAND } from './draft.ts'
 
 /**
- * A program schedules again what recurs, by the id that it chose, and a crontab its lines. The node knows what was made in another way; of
- * tasks from earlier versions only those that were made here are known, by a tag.
+ * Assumes that a recurring task with an explicit ID comes from code or a crontab, unless its `origin` says otherwise.
+ * Tasks from earlier versions have no origin, so only a tag identifies those created in the dashboard.
  */
 export function isOfProgram({ id, schedule, policy, origin }: TaskView): boolean {
   const isElsewhere = origin === undefined || policy.tags.some(tag => tag.startsWith('crontab:'))

@@ -1,4 +1,6 @@
-/** Failed runs once more with a payload that is written here: a whole one for a single run, changed fields for several. */
+/**
+ * A dialog that retries failed runs with an edited payload: a replacement for one run, or a merge patch for several.
+ */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'

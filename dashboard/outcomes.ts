@@ -1,4 +1,4 @@
-/** What became of an instant, for the eye: each outcome has a colour and a shape of its own. */
+/** Classifies runs into the outcomes that the dashboard displays. Each outcome has its own colour and shape. */
 
 import { backfilledOf } from '../src/model/task/ids.ts'
 import { PRECISION_MS, type Precision } from '../src/model/task/policy.ts'
@@ -17,7 +17,7 @@ export type Outcome =
   | 'none'
   | 'next'
 
-/** The worst last: of several runs in one place the worst is seen. */
+/** Ordered from best to worst. Where several runs overlap, the worst outcome is displayed. */
 export const OUTCOMES: readonly Outcome[] = [
   'next',
   'none',
@@ -56,7 +56,9 @@ export type SeenRun = Pick<
   readonly error?: { readonly message: string } | undefined
 }
 
-/** From its instant to its first start, as far as that is known: of a retried run only its last start is, without `latenessMs`. */
+/**
+ * Returns the delay from the scheduled time to the first attempt. It is unknown for a retried run without `latenessMs`.
+ */
 export function latenessOf(run: SeenRun): number | undefined {
   if (backfilledOf(run.task) !== undefined) return undefined
   if (run.latenessMs !== undefined) return Math.max(0, run.latenessMs)
@@ -64,7 +66,7 @@ export function latenessOf(run: SeenRun): number | undefined {
   return Math.max(0, run.startedAt - run.scheduledAt)
 }
 
-/** Late is what began later than the precision of its task allows. */
+/** A run is `late` if it started later than its task's precision allows. */
 export function outcomeOf(run: SeenRun, precision: Precision = 'normal'): Outcome {
   switch (run.state) {
     case 'failed':

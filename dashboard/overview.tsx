@@ -1,4 +1,4 @@
-/** The first view: a sentence that says how things are, what needs somebody, what was and comes, and the nodes. */
+/** The Overview view: a health summary, current issues, the timeline, charts and the nodes. */
 
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
@@ -22,12 +22,12 @@ const TASKS_SEEN = 1000
 const DEAD_SEEN = 200
 const LINES_SEEN = 10
 const ERRORS_SEEN = 5
-/** Pages of the last hour's runs that are read at the beginning: before the oldest of them nothing is drawn. */
+/** The maximum number of run history pages to load. The charts start at the oldest loaded run. */
 const HISTORY_PAGES = 5
 const LOAD_AGAIN_MS = 20_000
 
 interface Facts {
-  /** When they were asked for, by this browser's clock. */
+  /** The browser's time when the data was requested. */
   readonly at: number
   readonly status: StatusView
   readonly tasks: Page<TaskView>
@@ -138,7 +138,7 @@ export function Overview(): JSX.Element {
             </div>
           </section>
         )}
-        {/* Two charts of nothing say nothing. */}
+        {/* Hide the charts when there is no data. */}
         <div class="two" hidden={isEmpty}>
           <section class="card" aria-labelledby="rate">
             <h2 id="rate">
@@ -224,13 +224,13 @@ export function Overview(): JSX.Element {
   )
 }
 
-/** Tasks of one handler mostly fail alike: one error is enough. */
+/** The tasks of one handler usually fail for the same reason, so one error per handler is enough. */
 function onePerHandler(failed: readonly TaskView[]): string[] {
   const groups = [...Map.groupBy(failed, ({ name }) => name).values()]
   return groups.slice(0, ERRORS_SEEN).flatMap(([first]) => first?.id ?? [])
 }
 
-/** Loaded once, then told by events. */
+/** Loads the last hour's runs and keeps them current from the event stream. */
 function useRecentRuns(): RecentRuns {
   const mesh = useMesh()
   const recent = useRef<RecentRuns | undefined>(undefined)
@@ -264,13 +264,13 @@ function useRecentRuns(): RecentRuns {
         changed()
       }
     }
-    // Without it the charts begin now; what is wrong with the node is told by the view.
+    // If loading fails, the charts start now. The view reports connection errors separately.
     load().catch(() => undefined)
     const deaf = mesh.listen(events => {
       runs.hear(events)
       changed()
       if (timer !== undefined || events.every(({ type }) => type !== 'gap')) return
-      // Where there is much, there are many gaps.
+      // Throttle the reloads, because a busy mesh causes many gaps in the event stream.
       timer = setTimeout(
         () => {
           timer = undefined
@@ -347,7 +347,7 @@ function punctuality({ ended, onTime, latest }: TotalView): string {
   if (onTime === null) return ''
   if (onTime === 1) return ended === 1 ? ', on time' : ', all on time'
   if (ended < 100) return `, maximum lag ${lengthText(latest)}`
-  // Rounded down: 100 % would mean all.
+  // Round down, so that 100% appears only if every run was on time.
   return `, ${Math.floor(onTime * 1000) / 10}% started within 1s of their scheduled time`
 }
 

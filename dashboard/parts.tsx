@@ -1,4 +1,6 @@
-/** Small parts that all views have: a size, a clock, an error in words, and calls whose outcome is told. */
+/**
+ * Hooks and components that all views share: element width, the clock, error banners, notifications and action buttons.
+ */
 
 import { type ComponentChildren, createContext, type JSX, type RefObject } from 'preact'
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
@@ -7,7 +9,7 @@ import type { CarillonError } from '../src/errors.ts'
 import { errorOf, isSilence, useSilence } from './mesh.ts'
 import { useMay } from './role.tsx'
 
-/** The width of an element, as it changes; 0 until it is known. */
+/** Tracks an element's width. The width is 0 until the first measurement. */
 export function useWidth<E extends Element>(): [RefObject<E | null>, number] {
   const element = useRef<E>(null)
   const [width, setWidth] = useState(0)
@@ -20,7 +22,10 @@ export function useWidth<E extends Element>(): [RefObject<E | null>, number] {
   return [element, width]
 }
 
-/** The browser's clock, which moves what depends on it. It stands while there is no answer: then what was known last is shown as it was. */
+/**
+ * Returns the current time and re-renders periodically. The clock stops during an outage, so that relative times match
+ * the last known data.
+ */
 export function useNow(everyMs = 1000): number {
   const silentSince = useSilence()
   const [now, setNow] = useState(() => Date.now())
@@ -31,7 +36,7 @@ export function useNow(everyMs = 1000): number {
   return silentSince ?? now
 }
 
-/** While a view has nothing to show yet. */
+/** The placeholder for a view that has no data yet. */
 export function Loading({ error }: { error: CarillonError | undefined }): JSX.Element | null {
   if (error !== undefined) return null
   return (
@@ -47,11 +52,11 @@ export function Trouble({
   again,
 }: {
   error: CarillonError | undefined
-  /** When what is shown was loaded; undefined: nothing is. */
+  /** The time at which the displayed data was loaded. Undefined if the view has no data. */
   at?: number | undefined
   again: () => void
 }): JSX.Element | null {
-  // The frame says that there is no answer, and since when.
+  // If stale data is displayed, the layout's banner already reports the outage.
   if (error === undefined || (at !== undefined && error.code === 'UNREACHABLE')) return null
   return (
     <div class="trouble" role="alert">
@@ -72,7 +77,7 @@ export function Trouble({
   )
 }
 
-/** Says in a line at the lower edge what became of a call. */
+/** Shows a notification at the bottom of the screen. */
 export type Say = (text: string, isBad?: boolean) => void
 
 const SayContext = createContext<Say>(() => {})
@@ -101,7 +106,10 @@ export function Sayings({ children }: { children: ComponentChildren }): JSX.Elem
   )
 }
 
-/** A button that makes a call, and takes no second click before its end. Who may not make the call has no button. */
+/**
+ * A button that makes an API call and ignores clicks until the call finishes. It is hidden if the user lacks the
+ * required role.
+ */
 export function CallButton({
   needs,
   call,
@@ -112,7 +120,7 @@ export function CallButton({
 }: {
   needs: Role
   call: () => Promise<unknown>
-  /** What is said at its end. */
+  /** The notification to show after the call succeeds. */
   done: string
   then?: (() => void) | undefined
   class?: string

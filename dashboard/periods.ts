@@ -1,11 +1,11 @@
-/** The periods that people ask about, by their names in the URL. They begin with an hour, as runs are counted by the hour. */
+/** The selectable periods of the Runs view. Each starts on the hour, because run counts are stored per hour. */
 
 const HOUR_MS = 3_600_000
 const EVENING = 18
 const MORNING = 8
 
 export const PERIODS = [
-  // It begins up to an hour earlier, and is told by when.
+  // Rounding can add up to an hour to this period, so its heading shows the start time instead of a fixed phrase.
   { id: 'hour', title: 'Last hour', words: undefined },
   { id: 'night', title: 'Last night', words: 'Last night' },
   { id: 'day', title: '24 hours', words: 'In the last 24 hours' },
@@ -14,11 +14,13 @@ export const PERIODS = [
 
 export interface Period {
   readonly since: number
-  /** Undefined: now. */
+  /** Undefined if the period extends to now. */
   readonly until: number | undefined
 }
 
-/** Last night is from six in the evening to eight in the morning, where the browser is; it goes on until then. */
+/**
+ * "Last night" lasts from 18:00 yesterday to 08:00 today in the browser's time zone. Before 08:00, it extends to now.
+ */
 export function periodOf(id: string, now: number): Period {
   if (id !== 'night') {
     const hours = id === 'hour' ? 1 : id === 'week' ? 7 * 24 : 24
@@ -26,7 +28,7 @@ export function periodOf(id: string, now: number): Period {
   }
   const [evening, morning] = [new Date(now), new Date(now)]
   morning.setHours(MORNING, 0, 0, 0)
-  // After six in the evening the last night is still the one before.
+  // Even after 18:00, "last night" starts on the previous day.
   evening.setDate(evening.getDate() - 1)
   evening.setHours(EVENING, 0, 0, 0)
   return { since: evening.getTime(), until: morning.getTime() < now ? morning.getTime() : undefined }

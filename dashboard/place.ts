@@ -1,7 +1,7 @@
-/** The view and its filters as the URL names them, after its `#`: a copied address opens the same view. */
+/** Routes. The URL fragment holds the view and its filters, so a copied link opens the same view. */
 
 export interface Place {
-  /** '' is the overview. */
+  /** The view name, which is '' for the overview. */
   readonly view: string
   readonly id: string | undefined
   readonly query: Readonly<Record<string, string>>
@@ -17,7 +17,7 @@ export function placeOf(hash: string): Place {
   }
 }
 
-/** Empty values are left out. */
+/** Builds the link to a view, omitting empty query values. */
 export function hrefOf(
   view: string,
   id?: string,

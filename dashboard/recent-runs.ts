@@ -1,32 +1,32 @@
 /**
- * The runs of the last hour: those that the history had when the page was opened, and since then what the events of the mesh tell. A
- * mesh may end thousands in a second, so single runs are kept up to a limit, and all are counted by the minute.
+ * Tracks the runs of the last hour, from the run history and then from the event stream. A mesh can finish thousands of
+ * runs per second, so only a limited number are retained individually. All runs are counted per minute.
  */
 
 import type { MeshEvent } from '../src/model/wire/events.ts'
 import { latenessOf, type SeenRun } from './outcomes.ts'
 
-/** What an event makes of a run that has begun. */
+/** The state that an unfinished run has after each event type. */
 const OPEN = { retry: 'retrying', wait: 'waiting', 'go-on': 'running' } as const
 type OfRun = Extract<MeshEvent, { readonly type: 'run' | 'start' | keyof typeof OPEN }>
 
 const MINUTE_MS = 60_000
 export const SPAN_MS = 60 * MINUTE_MS
 const RUNS_MAX = 4000
-/** Enough for a 99th percentile that does not jump. */
+/** The number of lateness samples per minute, which is enough for a stable 99th percentile. */
 const LATENESS_MAX = 500
 
 interface Minute {
   ended: number
   failed: number
-  /** Drawn from all: each has the same chance to be there. */
+  /** A uniform reservoir sample of the `measured` lateness values. */
   readonly lateness: number[]
   measured: number
 }
 
 export interface MinuteView {
   readonly at: number
-  /** Null: not known. */
+  /** The number of finished runs, or null if the minute predates the loaded data. */
   readonly ended: number | null
   readonly failed: number | null
   readonly p50: number | null
@@ -34,11 +34,11 @@ export interface MinuteView {
 }
 
 export interface TotalView {
-  /** False: there may have been more. */
+  /** False if events were dropped, in which case the counts are lower bounds. */
   readonly isWhole: boolean
   readonly ended: number
   readonly failed: number
-  /** The share that began within a second of its instant; null: nothing began. */
+  /** The fraction of runs that started within a second of their scheduled time. Null if no run started. */
   readonly onTime: number | null
   readonly p50: number | null
   readonly p99: number | null
@@ -48,9 +48,9 @@ export interface TotalView {
 export class RecentRuns {
   readonly #runs = new Map<string, SeenRun>()
   readonly #minutes = new Map<number, Minute>()
-  /** Nothing is known of what was before. */
+  /** The earliest time for which data is available. */
   from: number
-  /** Events were left out then, so there may have been more runs than are known. */
+  /** The last time that the event stream dropped events. */
   #gapAt = Number.NEGATIVE_INFINITY
 
   constructor(from: number) {
@@ -58,8 +58,8 @@ export class RecentRuns {
   }
 
   /**
-   * Runs of the history: all that ended between the oldest and the newest of them. Events may have told of the same, or have left some out,
-   * so for each minute that source counts which knows of more.
+   * Merges a contiguous part of the run history. The event stream may have reported the same runs or dropped some, so
+   * each minute uses the source with the higher count.
    */
   add(runs: readonly SeenRun[]): void {
     const minutes = new Map<number, Minute>()
@@ -98,7 +98,7 @@ export class RecentRuns {
     return this.#runs.values()
   }
 
-  /** The last hour. */
+  /** Returns the statistics for each minute of the last hour. */
   minutes(now: number): MinuteView[] {
     const views: MinuteView[] = []
     for (let at = minuteOf(now - SPAN_MS) + MINUTE_MS; at <= now; at += MINUTE_MS) {
@@ -110,7 +110,7 @@ export class RecentRuns {
     return views
   }
 
-  /** Of the whole span. */
+  /** Returns the statistics for the last hour as a whole. */
   total(now: number): TotalView {
     const known = [...this.#minutes]
       .filter(([at]) => at > now - SPAN_MS - MINUTE_MS)
@@ -135,12 +135,12 @@ export class RecentRuns {
     this.#thinOut()
   }
 
-  /** Of the busiest handler every second run that went well: its line still shows that it ran, all along. */
+  /** Drops every second successful run of the busiest handler, so that its timeline row still covers the whole hour. */
   #thinOut(): void {
     const byName = Map.groupBy(this.#runs.values(), ({ name }) => name)
     const busiest = [...byName.values()].reduce((most, each) => (each.length > most.length ? each : most))
     const well = busiest.filter(({ state }) => state === 'completed')
-    // If nearly all go wrong, the oldest go.
+    // If at most half of the runs succeeded, drop the oldest half instead.
     const dropped =
       well.length > busiest.length / 2
         ? well.filter((_, i) => i % 2 === 0)

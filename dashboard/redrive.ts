@@ -1,6 +1,6 @@
 /**
- * Failed runs once more, as they were or with another payload. A one-shot that failed for good goes on with the new one. A recurring task
- * keeps its own, which belongs to all its runs: there a task that runs once stands in for the run.
+ * Retries failed runs, optionally with an edited payload. A one-shot task is retried with the new payload. A recurring
+ * task shares its payload between all runs, so the edited run becomes a separate one-shot task.
  */
 
 import { CarillonError, type ErrorCode } from '../src/errors.ts'
@@ -13,20 +13,20 @@ import { counted, numberText } from './words.ts'
 
 type Calls = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
 
-/** The payload of a run from that of its task. */
+/** Computes the retry's payload from the task's payload. */
 export type Edit = (payload: unknown) => unknown
 
 export interface Driven {
-  /** They run again. */
+  /** The runs that were retried. */
   readonly started: readonly RunView[]
-  /** They have not failed any more: somebody was faster. */
+  /** The runs that needed no retry, for example because someone else retried them first. */
   readonly well: readonly RunView[]
   readonly refused: number
-  /** The first reason. */
+  /** The message of the first rejection. */
   readonly why: string | undefined
 }
 
-/** Runs that have not failed any more need no care: that is no refusal. */
+/** These error codes mean that the run is no longer failed. They do not count as rejections. */
 const WELL: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
 
 export async function redrive(calls: Calls, runs: readonly RunView[], edit?: Edit): Promise<Driven> {
@@ -74,7 +74,7 @@ async function driveEdited(calls: Calls, run: RunView, edit: Edit): Promise<void
     throw new CarillonError('INVALID', answer.error.message, answer.error)
 }
 
-/** As the task is, without its id and its times: it runs now. */
+/** Builds a one-shot task that runs immediately with the task's handler and policies. */
 function standIn(task: TaskView, payload: unknown): object {
   const { name, guarantee, precision, priority, retry, timeout, keep, tags = [] } = knownOptions(task)
   const own = { guarantee, precision, priority, retry, timeout, keep, tags: [...new Set([...tags, BY_HAND])] }

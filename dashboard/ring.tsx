@@ -1,11 +1,11 @@
-/** The ring: all ranges in their order, each in the tone of the node that owns it. */
+/** Draws the hash ring, with each range in the colour of its owner. */
 
 import type { JSX } from 'preact'
 import type { RingView } from '../src/model/task/views.ts'
 import { arcPath, arcsOf } from './arcs.ts'
 import { counted } from './words.ts'
 
-/** Of the node at this place: one colour in steps, as nodes are alike. */
+/** Returns the colour of the node at this index. All nodes have the same role, so they use shades of one colour. */
 export function toneOf(place: number, count: number): string {
   const share = count < 2 ? 100 : 100 - (place / (count - 1)) * 72
   return `color-mix(in srgb, var(--bronze) ${Math.round(share)}%, var(--card))`

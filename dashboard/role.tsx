@@ -1,14 +1,14 @@
-/** What who looks at the page may do: a button that its token does not allow is not there. */
+/** Provides the user's role, so that views can hide the actions that it does not permit. */
 
 import { type ComponentChildren, createContext, type JSX } from 'preact'
 import { useContext } from 'preact/hooks'
 import { ROLES, type Role } from '../src/api/contracts/access.ts'
 import { useLoaded, useMesh } from './mesh.ts'
 
-/** Until the node has said it, nobody may more than look. */
+/** The role is read-only until the node reports it. */
 const RoleContext = createContext<Role>('viewer')
 
-/** `needs`: the least role that may, as in the list of routes. */
+/** Returns true if the user has at least this role. Pass the role that the HTTP route requires. */
 export function useMay(needs: Role): boolean {
   return ROLES.indexOf(useContext(RoleContext)) >= ROLES.indexOf(needs)
 }
@@ -16,7 +16,7 @@ export function useMay(needs: Role): boolean {
 export function Signed({ children }: { children: ComponentChildren }): JSX.Element {
   const mesh = useMesh()
   const { value, error } = useLoaded('caller', signal => mesh.calls.caller({ signal }), 60_000)
-  // A node of an earlier version does not tell: it refuses what is not allowed.
+  // Earlier versions do not report a role. Show all actions and let the node reject the forbidden ones.
   const role = value?.role ?? (error?.code === 'NOT_FOUND' ? 'admin' : 'viewer')
   return <RoleContext.Provider value={role}>{children}</RoleContext.Provider>
 }

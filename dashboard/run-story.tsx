@@ -1,6 +1,6 @@
 /**
- * One instant of a task: what became of it and why, in words first, then its attempts on a time line, its steps, and what its handler logged,
- * gave back or threw.
+ * The details of one occurrence: an explanation of its outcome, the attempts, the steps, the log, and the result or
+ * error.
  */
 
 import type { JSX } from 'preact'
@@ -47,7 +47,7 @@ export function RunStory({
     isOpen ? 5000 : 60_000,
     isOfRun,
   )
-  // The run may have gone on since it was explained.
+  // The explanation is stale if the run's state has changed since it was fetched.
   const isKnown = told?.run?.state === state
   const isTwice = told?.reasons.some(({ code }) => code === 'ran-twice') === true
   const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
@@ -151,7 +151,7 @@ function Again({
   )
 }
 
-/** An instant that has no run: one to come, one that was left out, or one that never was. */
+/** Explains a time that has no run: a future occurrence, a skipped one, or a time outside the schedule. */
 export function InstantStory({
   id,
   at,

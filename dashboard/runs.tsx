@@ -1,4 +1,4 @@
-/** What ended, of all tasks: last night in two clicks, and errors that are alike as one. */
+/** The Runs view: the finished runs of all tasks in a period, with failures grouped by error. */
 
 import type { JSX } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
@@ -47,14 +47,14 @@ export function Runs({ place }: { place: Place }): JSX.Element {
         endedAs('unknown'),
         mesh.counts(period, signal),
       ])
-      // A run has only the id of its task.
+      // A run has only its task's ID, so fetch the tasks to label crontab runs with their commands.
       const isNamed = !listed.items.some(run => isOfCrontab(run.task))
       const commands = isNamed
         ? []
         : (await mesh.tasks({ name: 'command' }, COMMANDS_SEEN, undefined, signal)).items
       const labels = new Map(commands.map(task => [task.id, labelOf(task)]))
       const isWhole = failures.after === null && lost.after === null
-      // Nodes tell of what ended in the meantime, and two lists are joined.
+      // Sort again, because runs can finish during the query and because two lists are merged.
       const items = listed.items.toSorted(newestFirst)
       const failed = [...failures.items, ...lost.items].sort(newestFirst)
       return { listed: { ...listed, items }, failures: failed, isWhole, counts, labels, since, until }
@@ -62,7 +62,7 @@ export function Runs({ place }: { place: Place }): JSX.Element {
     15_000,
     event => event.type === 'failing' || event.type === 'gap',
   )
-  // Those that were driven again just now, and have not ended yet.
+  // The failures that the user has just retried. They are hidden without waiting for the next reload.
   const [driven, setDriven] = useState<ReadonlySet<string>>(new Set())
   const groups = useMemo(
     () => errorGroups((value?.failures ?? []).filter(run => !driven.has(endOf(run)))),
@@ -152,7 +152,7 @@ function endOf({ id, endedAt }: RunView): string {
   return `${id} ${endedAt}`
 }
 
-/** A node that has left by now can still be asked for, by a URL. */
+/** Also offers the node named in the URL, even if that node has left the mesh. */
 function NodeFilter({ place }: { place: Place }): JSX.Element | null {
   const { calls } = useMesh()
   const { node = '' } = place.query
@@ -233,7 +233,7 @@ function Table({
   now,
 }: {
   runs: readonly RunView[]
-  /** By the ids of tasks; missing: the id says it. */
+  /** Display labels by task ID. A task without an entry is shown by its ID. */
   labels: ReadonlyMap<string, string>
   now: number
 }): JSX.Element {

@@ -1,11 +1,11 @@
-/** Where the page was served, and how one signs in there. */
+/** Facts about how the dashboard is served: its base URL and its sign-in method. */
 
 import type { SignInKind } from '../src/http/contract.ts'
 
 export const SIGN_IN = (document.documentElement.dataset.signIn ?? 'file') as SignInKind
 
-/** Within an app all calls go to the app's address, whichever instance answers there. */
+/** True if the dashboard is mounted in an application. All calls then go to the application's URL. */
 export const IS_IN_APP = SIGN_IN === 'app' || SIGN_IN === 'mounted'
 
-/** The API is below the page, which an app or a proxy may serve under a path. */
+/** The API's base URL is the dashboard's own URL, including any path prefix from an application or proxy. */
 export const BASE = location.origin + location.pathname.replace(/\/+$/, '')

@@ -1,7 +1,7 @@
 /**
- * The token of who looks at the page. It is in the session storage: no other origin has that, not even another port of the host as with
- * cookies, and it ends with the tab. Further tabs of this origin get it from those that are open. To remember it longer is the work of
- * the browser's password manager, which the form of sign-in.tsx suits.
+ * Stores the user's token in sessionStorage, which is cleared when the tab closes. Unlike a cookie, it is not shared
+ * with other ports of the host. A new tab requests the token from open tabs of the same origin. Long-term storage is
+ * left to the browser's password manager (see sign-in.tsx).
  */
 
 const NAME = 'carillon-token'
@@ -24,7 +24,7 @@ export function forgetToken(): void {
   sessionStorage.removeItem(NAME)
 }
 
-/** Undefined: no other tab has one. */
+/** Resolves with undefined if no other tab shares a token within `waitMs`. */
 export function tokenOfOthers(waitMs = 150): Promise<string | undefined> {
   const { promise, resolve } = Promise.withResolvers<string | undefined>()
   const heard = ({ data }: MessageEvent<unknown>): void => {

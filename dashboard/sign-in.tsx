@@ -1,4 +1,4 @@
-/** The form that asks for the token. It is one that password managers know, as they keep a secret best. */
+/** The sign-in form. It is structured like a login form so that password managers can store the token. */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
@@ -6,7 +6,7 @@ import { Bell } from './bell.tsx'
 import { errorOf, Mesh } from './mesh.ts'
 import { BASE, SIGN_IN } from './served.ts'
 
-/** Where the token is. A node with a database has no file of it. */
+/** Hints on where to find the token. A node that uses a database has no token file. */
 const WHERE = {
   file: (
     <>
@@ -28,7 +28,7 @@ const WHERE = {
   ),
 }
 
-/** Where the login of an app decides, there is nothing to type. */
+/** Replaces the form when the host application handles authentication. */
 export function SignInElsewhere(): JSX.Element {
   return (
     <main class="sign-in">
@@ -65,7 +65,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
         <h1>
           <Bell /> Carillon
         </h1>
-        {/* Password managers want a name to keep it under. */}
+        {/* Password managers need a user name under which to store the token. */}
         <input
           class="unseen"
           name="username"

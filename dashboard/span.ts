@@ -1,14 +1,14 @@
-/** A span of time on an axis: its ticks, zooming and panning. The page of a simulated run has the same one. */
+/** Ticks, zooming and panning for a time axis. The simulator's trace viewer uses this file too. */
 
 export interface Span {
   readonly from: number
   readonly to: number
 }
 
-/** The shortest useful span, ms. */
+/** The shortest span to which the user can zoom. */
 const SPAN_MS_MIN = 0.5
 const [SECOND, MINUTE, HOUR, DAY] = [1000, 60_000, 3_600_000, 86_400_000]
-/** Distances that people count in, above a second. */
+/** Natural tick intervals of one second and longer. */
 const STEPS: readonly number[] = [
   ...[1, 2, 5, 10, 15, 30].map(count => count * SECOND),
   ...[1, 2, 5, 10, 15, 30].map(count => count * MINUTE),
@@ -16,7 +16,7 @@ const STEPS: readonly number[] = [
   ...[1, 2, 7, 14, 30, 90, 365].map(count => count * DAY),
 ]
 
-/** Instants with room for a label at each: multiples of a round step. */
+/** Returns tick times at multiples of a round interval, far enough apart to fit their labels. */
 export function ticksOf({ from, to }: Span, widthPx: number, labelPx = 90): number[] {
   const least = ((to - from) * labelPx) / Math.max(widthPx, 1)
   const step = stepOf(least)
@@ -32,7 +32,7 @@ function stepOf(least: number): number {
   return ([1, 2, 5, 10].find(each => each * power >= least) ?? 10) * power
 }
 
-/** Zooms around `at`, which keeps its place; a `factor` below 1 shows a shorter span. */
+/** Zooms while keeping `at` at the same position. A `factor` below 1 zooms in. */
 export function zoomed({ from, to }: Span, bounds: Span, at: number, factor: number): Span {
   const length = Math.min(Math.max((to - from) * factor, SPAN_MS_MIN), bounds.to - bounds.from)
   const share = (at - from) / (to - from)
@@ -43,21 +43,24 @@ export function panned({ from, to }: Span, bounds: Span, ms: number): Span {
   return within({ from: from + ms, to: to + ms }, bounds)
 }
 
-/** The span extended by a share of its length on both sides, and at least `leastMs` long. */
+/** Extends both sides of the span by the fraction `share` of its length, to a total of at least `leastMs`. */
 export function padded({ from, to }: Span, bounds: Span, share: number, leastMs: number): Span {
   const length = Math.max((to - from) * (1 + 2 * share), leastMs)
   const middle = (from + to) / 2
   return within({ from: middle - length / 2, to: middle + length / 2 }, bounds)
 }
 
-/** Moved into the bounds, or shortened to them. */
+/** Shifts or shortens the span to fit within the bounds. */
 export function within({ from, to }: Span, bounds: Span): Span {
   const length = Math.min(Math.max(to - from, SPAN_MS_MIN), bounds.to - bounds.from)
   const start = Math.min(Math.max(from, bounds.from), bounds.to - length)
   return { from: start, to: start + length }
 }
 
-/** The first free track for each, so that overlapping ones are below each other. By beginning; what has no length takes no room. */
+/**
+ * Assigns each item the first free track, so that overlapping items are stacked. The items must be sorted by start. An
+ * item without an end occupies no space.
+ */
 export function tracksOf(
   items: ReadonlyArray<{ readonly from: number; readonly to?: number | undefined }>,
 ): number[] {

@@ -1,4 +1,4 @@
-/** What became of a run and why, in sentences, from what its node has kept of it. */
+/** Describes the outcome of a run and its causes in plain sentences. */
 
 import { PRECISION_MS } from '../src/model/task/policy.ts'
 import type { AttemptView, Explanation, RunView, TaskView } from '../src/model/task/views.ts'
@@ -55,15 +55,15 @@ export function storyOf(run: RunView, task: TaskView | null, now: number): strin
   }
 }
 
-/** Of these states a run says little of itself: its node knows more. */
+/** For these states, the node's explanation is more informative than the run record. */
 const TOLD_BY_REASONS: ReadonlySet<string> = new Set(['queued', 'missed', 'skipped'])
-/** What the sentences above say themselves. */
+/** The reason codes that the generated sentences already cover. */
 const IN_STORY: ReadonlySet<string> = new Set([
   ...['completed', 'failed', 'cancelled', 'late', 'attempt-failed', 'attempt-lost', 'ran-twice'],
   ...['running', 'retry', 'lost', 'steps', 'held'],
 ])
 
-/** The same with all that the task's owner can explain; that may also be an instant without a run. */
+/** Describes a run using the explanation from the task's owner. Also handles a time that has no run. */
 export function explained(told: Explanation, task: TaskView | null, now: number): string {
   const { run, attempts, reasons } = told
   const entered = attempts.filter(({ startedAt }) => startedAt !== null)
@@ -72,7 +72,7 @@ export function explained(told: Explanation, task: TaskView | null, now: number)
     ({ code }) =>
       !IN_STORY.has(code) &&
       (code !== 'clock' || (run?.node !== undefined && entered.length > 0)) &&
-      // Each attempt is told with its node.
+      // The description of the attempts already names each attempt's node.
       (code !== 'taken-over' || !isInAttempts),
   )
   const further = others.map(({ text }) => sentence(withTimes(text, now)))
@@ -100,7 +100,7 @@ const ENDS: Readonly<Record<string, string>> = {
   returned: 'was requeued after',
   open: 'had no recorded outcome after',
 }
-/** Of more attempts those in the middle are counted. */
+/** With more attempts than this, the middle ones are summarized as a count. */
 const ATTEMPTS_TOLD = 5
 
 function attemptsStory({ reasons, run, at }: Explanation, attempts: readonly AttemptView[]): string {
@@ -129,14 +129,14 @@ function attemptsStory({ reasons, run, at }: Explanation, attempts: readonly Att
   return [...(run?.manual === true ? ['Triggered manually.'] : []), head, ...sentences].join(' ')
 }
 
-/** Reasons come with instants and nodes as programs write them. */
+/** Replaces the ISO timestamps and node IDs in a reason with readable forms. */
 export function withTimes(text: string, now: number): string {
   return text
     .replaceAll(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, instant => dateText(Date.parse(instant), now))
     .replaceAll(/\b12D3KooW\w{44}\b/g, node => nodeText(node))
 }
 
-/** The message that a run waits for. */
+/** Returns the name of the message that the run is waiting for. */
 export function awaitedMessage({ steps = [] }: RunView): string | undefined {
   return steps.find(({ kind, state }) => kind === 'wait' && state === 'waiting')?.name
 }

@@ -1,4 +1,4 @@
-/** A task as a form, new or as it is, with what its schedule means beside it, while somebody writes. */
+/** The form that creates or edits a task, with a live preview of its schedule. */
 
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
@@ -29,7 +29,7 @@ import { MISFIRE, OVERLAP, scheduleInWords } from './words.ts'
 
 const INSTANTS = 8
 
-/** Without an id a new one. `like`: the id of a task that it begins as. */
+/** Edits the task `id`, or creates a task if `id` is undefined. `like` is the ID of a task to copy. */
 export function TaskForm({ id, like }: { id: string | undefined; like: string | undefined }): JSX.Element {
   const mesh = useMesh()
   const from = id ?? like
@@ -61,7 +61,7 @@ export function TaskForm({ id, like }: { id: string | undefined; like: string | 
 interface FormParts {
   readonly draft: Draft
   readonly set: (field: Field, value: string) => void
-  /** Shown at its field. */
+  /** The current validation error, which is shown next to its field. */
   readonly problem: CarillonError | undefined
 }
 
@@ -93,7 +93,7 @@ function Form({
       setRefused(undefined)
     },
   }
-  // What is wrong is where the keyboard goes.
+  // Focus the invalid field after a failed save.
   useEffect(() => {
     if (refused !== undefined) form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
   }, [refused])
@@ -411,7 +411,7 @@ interface FieldAttributes {
   readonly autoFocus?: boolean
 }
 
-/** A field with its hint, or what is wrong in it. */
+/** A text field that shows either its hint or its validation error. */
 function Text({
   parts: { draft, set, problem },
   field,
@@ -486,7 +486,7 @@ function Choice({
 }
 
 function Preview({ result, now, id }: { result: Checked; now: number; id: string }): JSX.Element {
-  // The last one that was valid stays while the next is being written.
+  // Keep showing the last valid schedule while the user types.
   const latest = useRef(result.defined)
   latest.current = result.defined ?? latest.current
   const schedule = latest.current?.schedule

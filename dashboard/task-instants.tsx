@@ -1,6 +1,6 @@
 /**
- * The instants of a task in their order: what became of each, and how late it began; now; and what comes. The runs are below it as a list,
- * for the keyboard and for who does not see the line.
+ * Charts a task's past and upcoming occurrences, with the outcome and scheduling lag of each run. A list repeats the
+ * runs for keyboard and screen reader users.
  */
 
 import type { JSX } from 'preact'
@@ -16,7 +16,7 @@ import { dateText, lengthText } from './words.ts'
 
 const SHOWN = 40
 const COMING = 6
-/** Of so many retried runs it is asked whether an attempt was lost. */
+/** The maximum number of retried runs that are checked for a lost attempt. */
 const ASKED = 8
 const LISTED = 8
 const HEIGHT = 150
@@ -36,7 +36,7 @@ export function TaskInstants({
   runs: readonly RunView[]
   next: readonly number[]
   chosen: RunView | undefined
-  /** One without a run. */
+  /** The selected time, which need not have a run. */
   chosenAt: number | undefined
   precision: Precision | undefined
   now: number
@@ -151,7 +151,10 @@ export function TaskInstants({
   )
 }
 
-/** Runs that began twice, as an attempt was lost: a run itself tells only how many attempts it took. */
+/**
+ * Finds the runs that started twice because an attempt was lost. This needs `explain`, because a run records only its
+ * attempt count.
+ */
 function useTwice(runs: readonly RunView[]): ReadonlySet<string> {
   const { calls } = useMesh()
   const ids = runs

@@ -1,6 +1,6 @@
 /**
- * Tasks as a list that grows while somebody scrolls: pages are read as they are needed, and of each task only what a row shows is kept.
- * The server filters by state, handler and tag; a part of an id or a command is looked for here, in all pages.
+ * The model of the infinitely scrolling task list. Pages load on demand, and only the displayed fields are retained.
+ * The server filters by state, handler and tag. Substring search on IDs and commands runs here, across all pages.
  */
 
 import type { Schedule } from '../src/model/task/schedule/schedule.ts'
@@ -19,14 +19,14 @@ export interface TaskRow {
   readonly schedule: Schedule
   readonly nextAt: number | null
   readonly lastAt: number | null
-  /** Of the newest run that goes on. */
+  /** The status of the newest unfinished run. */
   readonly open: ReturnType<typeof outcomeOf> | null
-  /** Runs of a recurring task that failed in a row, the latest included. */
+  /** The number of consecutive failed runs, up to and including the latest run. */
   readonly failures: number
 }
 
 const PAGE = 500
-/** While many are asked for. */
+/** The page size when more than one normal page of rows is needed. */
 const LARGE_PAGE = 1000
 
 export class TaskList {
@@ -37,11 +37,11 @@ export class TaskList {
   readonly #changed: () => void
   readonly #ended = new AbortController()
   #after: string | undefined
-  /** With that idempotency key: its task has another id. */
+  /** The tasks whose idempotency key equals the search text. A search by ID would miss them. */
   #keyed: readonly TaskView[] | undefined
   #reading: Promise<void> | undefined
   rows: TaskRow[] = []
-  /** Tasks that were read, also those that do not fit. */
+  /** The number of tasks fetched, including those that do not match the search. */
   seen = 0
   isWhole = false
   error: unknown
@@ -54,7 +54,7 @@ export class TaskList {
     this.#changed = changed
   }
 
-  /** Reads until there are so many rows, or no more tasks. */
+  /** Loads pages until the list has `count` rows or no tasks remain. */
   fill(count: number): Promise<void> {
     if (this.#reading !== undefined) return this.#reading.then(() => this.fill(count))
     if (this.isWhole || this.rows.length >= count || this.#ended.signal.aborted) return Promise.resolve()
@@ -64,7 +64,7 @@ export class TaskList {
     return this.#reading.then(() => (this.error === undefined ? this.fill(count) : undefined))
   }
 
-  /** A task that has changed since it was read; null: it has ended. */
+  /** Updates a task's row. Removes the row if `task` is null or no longer matches the state filter. */
   put(id: string, task: TaskView | null): void {
     const at = this.rows.findIndex(row => row.id === id)
     if (at < 0) return
@@ -79,7 +79,7 @@ export class TaskList {
     this.#ended.abort()
   }
 
-  /** Few tasks are seen at once, and what comes soonest is what people look for; many stay in the order of the mesh. */
+  /** Sorts a list that fits in one page by next run. Longer lists keep the server's order. */
   #order(): void {
     if (this.isWhole && this.seen <= PAGE) this.rows.sort(soonest)
   }

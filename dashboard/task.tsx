@@ -1,4 +1,4 @@
-/** One task: what became of its last runs and why, what comes next, and what one can do about it. */
+/** The view of a single task: its recent runs, upcoming occurrences, settings and actions. */
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
@@ -35,7 +35,7 @@ import {
 const RUNS_SEEN = 100
 const NEXT_SEEN = 6
 
-/** `chosen`: the id of a run; `at`: an instant, which may have none. */
+/** `chosen` is the ID of the selected run. `at` selects a time instead, which need not have a run. */
 export function Task({
   id,
   chosen,
@@ -60,7 +60,7 @@ export function Task({
         mesh.calls.runs(id, { limit: RUNS_SEEN, signal }),
       ])
       await learnCalendars(mesh.calls, [task])
-      // Open ones come first, and may be older than others.
+      // The API lists unfinished runs first, even if they are older than finished ones.
       return { task, runs: runs.toSorted((a, b) => b.scheduledAt - a.scheduledAt) }
     },
     10_000,
@@ -365,7 +365,7 @@ function Next({ task, now, again }: { task: TaskView; now: number; again: () => 
   )
 }
 
-/** What a task with `when` waits for, and why that has not come. */
+/** Lists a task's `when` dependencies and any problems that block them. */
 function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX.Element {
   const { calls } = useMesh()
   const { id, waitsFor = [] } = task

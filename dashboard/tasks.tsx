@@ -1,4 +1,4 @@
-/** All tasks: found by filters that are in the URL, and paused, resumed, triggered or cancelled many at once. */
+/** The Tasks view: a filterable, virtualized list of all tasks, with bulk actions. */
 
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
@@ -21,9 +21,9 @@ import { TaskList, type TaskRow } from './task-list.ts'
 import { awayText, counted, numberText, scheduleText } from './words.ts'
 
 const ROW_PX = 41
-/** On a small screen. */
+/** The row height on small screens. */
 const TALL_ROW_PX = 80
-/** Rows beyond the window, so that a quick scroll shows no gap. */
+/** The number of rows rendered outside the viewport, so that fast scrolling shows no gap. */
 const BEYOND = 12
 const LOOK_AGAIN_MS = 1000
 const ERROR_AGAIN_MS = 3000
@@ -80,7 +80,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
       clearTimeout(timer)
       if (own.error === undefined) mesh.keep(`tasks ${key}`, own)
       else timer = setTimeout(() => setVersion(count => count + 1), ERROR_AGAIN_MS)
-      // The rows from before stay until there are others, so that nothing flickers.
+      // Replace the previous list only after the new one has loaded, to avoid flicker.
       list.current = own
       redraw()
     })
@@ -220,7 +220,7 @@ function Row({
   row: TaskRow
   index: number
   now: number
-  /** Some process has its handler. */
+  /** False if no process has registered the task's handler. */
   isServed: boolean
   isPicked: boolean
   pick: (id: string) => void
@@ -250,7 +250,7 @@ function Row({
 
 const isOfHandlers = ({ type }: MeshEvent): boolean => type === 'no-worker'
 
-/** What is wrong comes first: a task that fails each night is scheduled, too. */
+/** Problems take precedence over the task's state, because a task that fails every night is still `scheduled`. */
 function StateMark({
   row: { state, open, failures },
   isServed,
@@ -278,7 +278,7 @@ function Gap({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | nu
   )
 }
 
-/** The rows that the window shows, by the place of the table in it. */
+/** Computes the range of rows to render from the table's scroll position. */
 function useRows(count: number): [RefObject<HTMLTableElement | null>, readonly [number, number], number] {
   const table = useRef<HTMLTableElement | null>(null)
   const [shown, setShown] = useState<readonly [number, number, number]>([0, 60, ROW_PX])
@@ -305,7 +305,7 @@ function useRows(count: number): [RefObject<HTMLTableElement | null>, readonly [
   return [table, [start, Math.min(behind, count)], rowPx]
 }
 
-/** Rows in the window follow what happens; a short list is read anew, so that new tasks are in it. */
+/** Refreshes the visible rows on mesh events. A short list is reloaded entirely, so that new tasks appear. */
 function useFresh(
   mesh: Mesh,
   list: { readonly current: TaskList | undefined },
@@ -419,7 +419,7 @@ function Bulk({
           aria-busy={moved !== undefined}
           onClick={() => {
             if (moved !== undefined) return
-            // One click for a few; what can't be taken back, or is much, is asked.
+            // Ask for confirmation if the action is irreversible or affects many tasks.
             if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setAsked(action)
             else void carryOut(action)
           }}

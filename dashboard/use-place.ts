@@ -1,9 +1,12 @@
-/** The place of the browser's tab, and the way to another one. */
+/** Reads and changes the current route. */
 
 import { useEffect, useState } from 'preact/hooks'
 import { type Place, placeOf } from './place.ts'
 
-/** `replaces`: the browser's Back skips the place before, as for each letter of a search. */
+/**
+ * With `replaces`, the current history entry is replaced, so that Back does not step through each keystroke of a
+ * search.
+ */
 export function goTo(href: string, replaces = false): void {
   if (!replaces) {
     location.hash = href

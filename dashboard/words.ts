@@ -1,4 +1,4 @@
-/** Instants, lengths, schedules and states in the words of the page. Times of day are those of the browser's zone. */
+/** Formats times, durations, schedules and states for the dashboard. Times use the browser's time zone. */
 
 import cronstrue from 'cronstrue'
 import { lengthText } from '../src/cli/texts.ts'
@@ -25,7 +25,7 @@ const PARTS = {
 } as const satisfies Record<string, Intl.DateTimeFormatOptions>
 const formats = new Map<string, Intl.DateTimeFormat>()
 
-/** Formats are slow to make. */
+/** Caches each `Intl.DateTimeFormat`, because creating one is slow. */
 function formatted(kind: keyof typeof PARTS, at: number, zone: string): string {
   const key = `${kind} ${zone}`
   let format = formats.get(key)
@@ -40,7 +40,7 @@ export function clockText(at: number, zone = ZONE): string {
   return formatted('clock', at, zone)
 }
 
-/** 'Sun 28 Mar 2027'. */
+/** Formats a date, such as 'Sun 28 Mar 2027'. */
 export function dayText(at: number, zone = ZONE): string {
   return formatted('night', at, zone)
 }
@@ -49,7 +49,7 @@ export function secondsText(at: number): string {
   return formatted('seconds', at, ZONE)
 }
 
-/** 'Mon 21 Dec, 09:00'; of today only the time, far away with the year. */
+/** Formats a time like 'Mon 21 Dec, 09:00'. Today's date is omitted, and distant dates include the year. */
 export function dateText(at: number, now: number, zone = ZONE): string {
   const day = formatted('day', at, zone)
   if (Math.abs(at - now) < 24 * HOUR_MS && day === formatted('day', now, zone))
@@ -58,11 +58,13 @@ export function dateText(at: number, now: number, zone = ZONE): string {
   return `${isFar ? formatted('farDay', at, zone) : day}, ${clockText(at, zone)}`
 }
 
-/** 'in 4m 10s', '2h ago', 'now': one unit where a second one says nothing. */
+/**
+ * Formats a relative time, such as 'in 4m 10s', '2h ago' or 'now'. The second unit is omitted when it is insignificant.
+ */
 export function awayText(at: number, now: number): string {
   const ms = at - now
   if (Math.abs(ms) < 1000) return 'now'
-  // It is drawn each second, and tenths would flicker.
+  // Use whole seconds, because tenths would flicker as the text is redrawn every second.
   const [first = '', second] = lengthText(Math.floor(Math.abs(ms) / 1000) * 1000).split(' ')
   const text =
     second === undefined || /^[1-9]\d/.test(first) || /d$/.test(first) ? first : `${first} ${second}`
@@ -73,7 +75,7 @@ export function numberText(count: number): string {
   return NUMBER.format(count)
 }
 
-/** '1 task', '2,000 tasks'. */
+/** Formats a count with its noun, such as '1 task' or '2,000 tasks'. */
 export function counted(count: number, what: string, many = `${what}s`): string {
   return `${numberText(count)} ${count === 1 ? what : many}`
 }
@@ -96,20 +98,19 @@ export const OVERLAP = {
   'cancel-old': 'cancel the old run',
 } as const
 
-/** A node as `carillon peers` names it. */
-/** As the mesh has told them last. */
+/** Gives nodes the same display names as `carillon peers`, based on the latest mesh status. */
 let namer = nodeNamer()
 
 export function learnNames(nodes: readonly NamedNode[] | undefined): void {
   namer = nodeNamer(nodes)
 }
 
-/** `worker`: of an attempt there. */
+/** Returns a node's display name. `worker` is the worker of an attempt on that node, if known. */
 export function nodeText(node: string, worker?: string): string {
   return namer(node, worker)
 }
 
-/** 'At 09:00, Monday through Friday, Europe/Paris'. */
+/** Describes a schedule, such as 'At 09:00, Monday through Friday, Europe/Paris'. */
 export function scheduleInWords(schedule: Schedule, now: number): string {
   if (schedule.kind !== 'cron' || schedule.isRrule) return scheduleText(schedule, now)
   const { pattern, tz } = schedule
@@ -131,7 +132,7 @@ export function scheduleText(schedule: Schedule, now: number): string {
   return `${base}${jitterText(schedule)}${exceptionsText(schedule)}`
 }
 
-/** JSON on one line, cut. */
+/** Formats a value as single-line JSON, truncated to `lengthMax`. */
 export function shortJson(value: unknown, lengthMax = 200): string {
   const text = typeof value === 'string' ? value : (JSON.stringify(value) ?? '')
   return text.length > lengthMax ? `${text.slice(0, lengthMax - 1)}…` : text

@@ -1,8 +1,8 @@
-/** Checks the options of a test mesh's methods: a mistyped name would be ignored, and a test pass wrongly. */
+/** Validates the option names of test mesh methods. An ignored typo could make a test pass by mistake. */
 
 import { invalid, unknownName } from '../src/model/task/options/schema.ts'
 
-/** Throws INVALID. */
+/** Throws INVALID unless `value` is an object with only known keys. */
 export function checkNames(field: string, value: unknown, known: readonly string[]): void {
   if (typeof value !== 'object' || value === null)
     throw invalid(field, value, `an object with the options ${known.join(', ')}`)

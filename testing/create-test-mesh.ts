@@ -1,4 +1,4 @@
-/** createTestMesh: checks the options, and founds the mesh. */
+/** The entry point of the test kit. It validates the options and bootstraps the mesh. */
 
 import { checkHandlers } from '../src/api/node-options.ts'
 import type { Handlers, NoHandlers } from '../src/api/types.ts'

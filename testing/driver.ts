@@ -1,13 +1,14 @@
 /**
- * Driver: decides when virtual time passes, and how far.
+ * The driver decides when virtual time advances, and how far.
  *
- * An idle engine has a timer every 250 ms, and a mesh of three some 150 events a second; three weeks of that would take
- * hours. So idle time is skipped: the wall clocks of all nodes move forward together, while monotonic clocks and the engines' timers
- * stand still. The mesh is idle when no handler or call is in flight, the timers of its latest work have fired (timers.ts), and it has
- * recovered from the latest fault.
+ * An idle engine fires a timer every 250 ms, and a three-node mesh produces about 150 events per second. Simulating
+ * three weeks of that would take hours, so idle time is skipped. During a skip, the wall clocks of all nodes move
+ * forward together, while monotonic clocks and engine timers are paused. The mesh is idle when no handler or call is in
+ * flight, the timers from its latest work have fired (timers.ts), and it has recovered from the latest fault.
  *
- * Invariant: the start and the end of a skip do not depend on the target of an `advance()`. A skip starts only after an event, and lasts,
- * across calls of `advance()`, until a task is almost due or the test acts. Tested by test/testing/advance.test.ts.
+ * Invariant: the start and the end of a skip do not depend on the target of an `advance()`. A skip starts only after an
+ * event. It lasts, across calls of `advance()`, until a task is almost due or the test acts. Tested by
+ * test/testing/advance.test.ts.
  */
 
 import type { VirtualClock } from '../sim/virtual-clock.ts'
@@ -18,7 +19,7 @@ import { AHEAD_MS, LOOK_MS, REST_MS, type SimulatedNode } from './simulated-node
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 interface DriverOptions {
-  /** Real ms that a handler may take. */
+  /** How long a handler may take in real time. */
   readonly handlerMs: number
 }
 
@@ -30,38 +31,37 @@ interface DriverParts {
   readonly userTimers: UserTimers
 }
 
-/** The clocks have to be read this long before a task is due. */
+/** A skip ends this long before a task is due, so that the engines read their clocks in time. */
 const LEAD_MS = LOOK_MS + 50
-/** A shorter jump is not worth it. */
+/** Shorter idle periods are simulated instead of skipped. */
 const JUMP_MS_MIN = 500
-/** Interval for asking whether a mesh is at rest, ms. */
+/** The interval between checks of whether all nodes are idle. */
 const ASK_MS = 200
-/** The engine gives up an unanswered call long before that. */
+/** The most virtual time that a call may consume. The engine's own timeouts are much shorter. */
 const CALL_MS_MAX = 120_000
-/** After so long in real time without progress, the test has probably forgotten to advance. */
+/** After this much real time without progress, warn that the test may have forgotten to advance the clock. */
 const HINT_MS = 1000
-/** Turns of the event loop to wait for a handler before a timer is used. */
+/** The number of event-loop turns to wait for a handler before falling back to 1 ms sleeps. */
 const TURNS = 100
-/** Of one such turn at most so much counts against a handler, ms. */
+/** The most real time that one event-loop turn can count towards `handlerMs`. */
 const STALL_MS = 100
 
 export class Driver {
   readonly #parts: DriverParts
   readonly #options: DriverOptions
   #stirredAt = 0
-  /** When the mesh is next asked whether it is at rest. */
+  /** The monotonic time of the next idle check. */
   #askAt = 0
-  /** No skip starts before this time, monotonic ms. */
+  /** No skip starts before this monotonic time. */
   #settledAt = 0
-  /** The end of the current skip, epoch ms. Undefined: the mesh is not idle. */
+  /** The end of the current skip in epoch milliseconds, or undefined if the mesh is not idle. */
   #idleUntil: number | undefined
   /** Skipped time that the engines have not been notified of. */
   #skippedMs = 0
-  /** Calls that are under way. */
   #calls = 0
-  /** Set while a test advances time; the background drive stops then. */
+  /** True while the test advances time, which suspends the background loop. */
   #isAdvancing = false
-  /** How often time was moved. */
+  /** The number of `advance()` and `until()` calls so far. */
   #moves = 0
   #background: Promise<void> | undefined
   #stale = false
@@ -79,7 +79,7 @@ export class Driver {
     return clock.monotonic() + clock.wallOffset
   }
 
-  /** There was activity: the mesh is not at rest. */
+  /** Records activity, which means that the mesh is not idle. */
   stirred(): void {
     this.#stirredAt = this.#parts.clock.monotonic()
     this.#parts.workTimers.noteActivity()
@@ -102,13 +102,13 @@ export class Driver {
     for (const node of this.#parts.nodes) node.timeSkipped(skippedMs)
   }
 
-  /** An engine died without a crash by the test: no result is reliable any more. */
+  /** Fails all current and future calls, for example because an engine stopped unexpectedly. */
   fail(error: unknown): void {
     this.#failure ??= { error }
     this.#failed.reject(error)
   }
 
-  /** Counts a call of a node as under way until it settles. */
+  /** Tracks a node call, and advances virtual time as needed until it settles. */
   async call<T>(promise: Promise<T>): Promise<T> {
     this.#calls++
     this.wake()
@@ -121,7 +121,7 @@ export class Driver {
     }
   }
 
-  /** Waits for an end, however far away: that alone doesn't make time pass. */
+  /** Awaits a result that may be far in the future. Unlike `call`, this does not advance virtual time. */
   async wait<T>(promise: Promise<T>, what: string): Promise<T> {
     this.#drive()
     const moved = this.#moves
@@ -139,12 +139,12 @@ export class Driver {
     }
   }
 
-  /** Up to that instant, inclusive. */
+  /** Runs all events up to and including time `at`. */
   async advanceTo(at: number): Promise<void> {
     await this.#advancing(() => this.#run(at, () => false))
   }
 
-  /** Until `isDone`; false if it is not by the instant. */
+  /** Advances until `isDone` returns true. Resolves with false if time `at` is reached first. */
   until(isDone: () => boolean, at: number): Promise<boolean> {
     return this.#advancing(() => this.#run(at, isDone))
   }
@@ -171,7 +171,7 @@ export class Driver {
     }
   }
 
-  /** Beside the test: carries out calls, and runs tasks that are due at this instant. */
+  /** Starts the background loop, which completes pending calls and runs the tasks that are already due. */
   #drive(): void {
     this.#stale = true
     if (this.#isAdvancing || this.#background !== undefined) return
@@ -193,7 +193,7 @@ export class Driver {
     }
   }
 
-  /** The only loop. True if `isDone` held. */
+  /** The simulation loop. Returns true if `isDone` was satisfied by time `at`. */
   async #run(at: number, isDone: () => boolean): Promise<boolean> {
     const { clock, log } = this.#parts
     for (;;) {
@@ -203,7 +203,7 @@ export class Driver {
       const met = await clock.runUntilAt(() => {
         const isAfterEvent = checks++ > 0
         if (this.#failure !== undefined || isDone()) return true
-        // Events at this very instant come first: a frame, an answer, a run that is handed out.
+        // First process all events at the current time, such as frames, responses and dispatched runs.
         if (isAtOnce()) {
           if (this.#idleUntil !== undefined) this.stirred()
           return false
@@ -220,7 +220,7 @@ export class Driver {
     }
   }
 
-  /** Waits in real time until no handler holds virtual time. */
+  /** Waits in real time until no handler is blocking virtual time. */
   async #untilFree(): Promise<void> {
     const { log } = this.#parts
     let [last, waitedMs] = [realNow(), 0]
@@ -229,7 +229,7 @@ export class Driver {
       else await realSleep(1)
       const { holder } = log
       const now = realNow()
-      // While the process stood still, as on a busy machine, the handler could not settle.
+      // Do not charge the handler for time in which the process was suspended, as on an overloaded machine.
       waitedMs += Math.min(now - last, STALL_MS)
       last = now
       if (holder === undefined || waitedMs < this.#options.handlerMs) continue
@@ -241,7 +241,7 @@ export class Driver {
     }
   }
 
-  /** False: `at` was reached, and the mesh is still idle. */
+  /** Skips idle time. Returns false if the mesh is still idle when `at` is reached. */
   #skipTowards(at: number): boolean {
     if (this.#idleUntil === undefined) return true
     const { clock, userTimers } = this.#parts
@@ -254,7 +254,7 @@ export class Driver {
     return true
   }
 
-  /** Epoch ms. Undefined: the mesh is not idle, or not for long enough. */
+  /** Returns the epoch time at which a skip would end, or undefined if the mesh is not idle for long enough. */
   #endOfIdleTime(): number | undefined {
     const { clock, log, nodes, workTimers, userTimers } = this.#parts
     const now = clock.monotonic()

@@ -1,11 +1,11 @@
 /**
- * The real event loop, as it was when this file was loaded: timers that test frameworks fake later do not stop virtual time.
- * It is needed only while a handler waits for something real.
+ * The real timer functions, captured at load time so that a test framework's fake timers cannot stall the test mesh.
+ * They are needed while a handler waits for real I/O.
  */
 
 const { setImmediate: immediate, setTimeout: timeout, clearTimeout: clear, performance: machine } = globalThis
 
-/** One turn of the event loop, in which ready callbacks run. */
+/** Resolves after one turn of the real event loop. */
 export function realTurn(): Promise<void> {
   return new Promise(resolve => immediate(resolve))
 }
@@ -18,7 +18,7 @@ export function realNow(): number {
   return machine.now()
 }
 
-/** Calls back once, unless the returned function is called first. */
+/** Sets a real timer and returns a function that cancels it. */
 export function realTimer(ms: number, callback: () => void): () => void {
   const timer = timeout(callback, ms)
   return () => clear(timer)

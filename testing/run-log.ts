@@ -1,10 +1,9 @@
 /**
- * RunLog: records which handlers were entered on which node and how they ended, and whether virtual time has to stand still
- * for one.
+ * Records each handler invocation with its node and outcome, and tracks whether a handler is blocking virtual time.
  *
- * A handler is the user's code, and may wait for real things: a file, a server of the test. Until it settles it holds
- * virtual time, unless it waits for something of the mesh. Handlers are reported in the order of their entry, so that a run
- * does not depend on which one the machine finishes first.
+ * A handler is user code and may wait for real I/O. It blocks virtual time until it settles, except while it awaits the
+ * mesh. Outcomes are reported in invocation order, so that a test does not depend on which handler finishes first in
+ * real time.
  */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
@@ -16,20 +15,23 @@ import type { RunFilter, TestRun } from './types.ts'
 type Entry = { -readonly [Key in keyof TestRun]: TestRun[Key] }
 
 interface Invocation {
-  /** Several if the handler takes several runs at once. */
+  /** One entry per run. A batch handler has several. */
   readonly entries: readonly Entry[]
-  /** The number of calls to the mesh that it awaits. */
+  /** The number of mesh calls that the handler is awaiting. */
   waiting: number
-  /** Set once it has settled: reports to the worker. */
+  /** Passes the outcome to the worker. Set once the handler has settled. */
   report: (() => void) | undefined
 }
 
 export class RunLog {
   readonly #now: () => number
   readonly #entries: Entry[] = []
-  /** Unreported handlers, in the order of entry. */
+  /** The invocations whose outcome has not been reported, in invocation order. */
   readonly #open = new Set<Invocation>()
-  /** Those whose runs are with their workers: steps may go on, or be undone, after a handler has ended. */
+  /**
+   * The workflow invocations whose runs are still on a worker. Steps and compensations can continue after the handler
+   * has returned.
+   */
   readonly #withSteps = new Set<Invocation>()
   readonly #lost = new WeakSet<Invocation>()
   readonly #current = new AsyncLocalStorage<Invocation>()
@@ -38,7 +40,9 @@ export class RunLog {
     this.#now = now
   }
 
-  /** Wraps the handler of a node for its worker; `takesBatches`: it gets an array of runs. */
+  /**
+   * Wraps a handler so that its invocations are recorded. With `takesBatches`, the handler receives an array of runs.
+   */
   recorded(node: number, handler: Handler, takesBatches = false): Handler {
     const known = definedIn(handler)
     if (known?.handler !== undefined) {
@@ -56,7 +60,7 @@ export class RunLog {
           () => handler(run),
           result => [result],
         )
-      // Its text says which steps are to come.
+      // Preserve the handler's source text, which is inspected to find its step names.
       return Object.assign(one, { toString: () => String(handler) })
     }
     const many = (runs: readonly Run[]): unknown =>
@@ -69,20 +73,22 @@ export class RunLog {
     return many as unknown as Handler
   }
 
-  /** A handler that works in real time: virtual time stands still for it. */
+  /** The first run whose handler is working in real time and therefore blocking virtual time. */
   get holder(): TestRun | undefined {
     for (const { report, waiting, entries } of this.#open)
       if (report === undefined && waiting === 0) return entries[0]
     return undefined
   }
 
-  /** Handlers have settled and are not reported yet. */
+  /** True if a handler has settled and its outcome has not been reported. */
   get isReady(): boolean {
     for (const { report } of this.#open) if (report !== undefined) return true
     return false
   }
 
-  /** Reports all settled handlers to their workers, in the order of entry; called when no handler holds virtual time. */
+  /**
+   * Reports the settled handlers to their workers in invocation order. Called when no handler is blocking virtual time.
+   */
   report(): void {
     for (const invocation of this.#open) {
       if (invocation.report === undefined) continue
@@ -91,22 +97,21 @@ export class RunLog {
     }
   }
 
-  /** Handlers are under way, and their timeouts run. */
+  /** True while any handler is in flight and could time out. */
   get isRunning(): boolean {
     return this.#open.size > 0 || this.#withSteps.size > 0
   }
 
-  /** Whether the caller is a handler. */
   get isInside(): boolean {
     return this.#current.getStore() !== undefined
   }
 
-  /** Work that `act` begins belongs to no handler, even if one called. */
+  /** Runs `act` outside the async context of the calling handler, if there is one. */
   outside<T>(act: () => T): T {
     return this.#current.exit(act)
   }
 
-  /** A handler that calls this waits for the mesh until the promise settles. */
+  /** Marks the calling handler as waiting for the mesh, so that virtual time can advance until the promise settles. */
   waits<T>(promise: Promise<T>): Promise<T> {
     const invocation = this.#current.getStore()
     if (invocation === undefined) return promise
@@ -114,19 +119,19 @@ export class RunLog {
     return promise.finally(() => invocation.waiting--)
   }
 
-  /** Tells later whether the caller is a handler whose node has crashed since. */
+  /** Returns a function that reports whether the calling handler's node has since crashed. */
   lostOfCaller(): () => boolean {
     const invocation = this.#current.getStore()
     return () => invocation !== undefined && this.#lost.has(invocation)
   }
 
-  /** Releases all handlers, as no result is needed any more. */
+  /** Stops tracking all handlers, because the mesh is closing. */
   letGo(): void {
     this.#open.clear()
     this.#withSteps.clear()
   }
 
-  /** The node's process is gone, with its handlers. */
+  /** Marks the invocations on a node as lost, because its process has ended. */
   lost(node: number): void {
     for (const invocation of [...this.#open, ...this.#withSteps]) {
       if (invocation.entries[0]?.node !== node) continue
@@ -150,7 +155,7 @@ export class RunLog {
       .map(entry => ({ ...entry }))
   }
 
-  /** `resultsOf` says what each run has of what `call` gives. */
+  /** Invokes a handler. `resultsOf` splits its return value into one result per run. */
   #enter(
     node: number,
     runs: readonly Run[],
@@ -226,7 +231,10 @@ export class RunLog {
     return entry
   }
 
-  /** While a handler awaits a step it waits for the mesh. The step's own work holds time as a handler does, also once that has ended. */
+  /**
+   * Awaiting a step counts as waiting for the mesh. The step's function blocks virtual time like a handler, even after
+   * the handler has returned.
+   */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
     const { step, sleep, sleepUntil, waitFor, all } = run
     const works = new Set<Invocation>()

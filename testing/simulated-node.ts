@@ -1,7 +1,7 @@
 /**
- * One node of a test mesh: the shipped engine and the shipped node API, one process after the other, over a simulated
- * host and a disk that outlives them. Calls, frames and the disk take no virtual time, so that a test sees the exact
- * instants of its schedules.
+ * One node of a test mesh. It runs the production engine and node API in a simulated process, on a simulated host and a
+ * disk that survives restarts. Calls, frames and disk writes take no virtual time, so tasks run exactly at their
+ * scheduled times.
  */
 
 import { channelPair } from '../sim/channel.ts'
@@ -24,13 +24,16 @@ import type { Clock } from '../src/ports/clock.ts'
 import type { Store } from '../src/ports/store.ts'
 import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
-/** The engine reads its clock this often: time must not be jumped closer than this to the next due task. */
+/** The engine reads its clock this often, so a skip must end at least this long before the next task is due. */
 export const LOOK_MS = 250
-/** So far the due loader reads ahead, ms: all tasks that are due within it are in memory, so that the engine knows when the next one is due. */
+/**
+ * How far ahead the due loader reads. All tasks due in this period are in memory, so the engine knows the next due
+ * time.
+ */
 export const AHEAD_MS = 400 * 86_400_000
-/** As many as in the simulator, and fewer than in a real mesh. */
+/** The number of hash ranges. It matches the simulator and is lower than in production. */
 export const RANGES = 16
-/** A mesh without news for so long is idle, if all its ranges have their copies. */
+/** A fully replicated mesh counts as idle after this long without activity. */
 export const REST_MS = 600
 
 interface NodeSettings {
@@ -38,7 +41,7 @@ interface NodeSettings {
   readonly concurrency: number
   readonly profile: Profile
   readonly replicas: number
-  /** The addresses of all nodes; empty for a node without a mesh. */
+  /** The addresses of all nodes. Empty for a standalone node. */
   readonly join: readonly string[]
 }
 
@@ -47,16 +50,16 @@ interface NodePorts {
   readonly random: SeededRandom
   readonly workTimers: WorkTimers
   readonly userTimers: UserTimers
-  /** Undefined for a node without a mesh. */
+  /** Undefined for a standalone node. */
   readonly host: SimulatedHost | undefined
 }
 
 interface NodeEvents {
-  /** The number of running nodes that it can reach, with itself. */
+  /** Returns the number of running nodes that this node can reach, including itself. */
   reachable(): number
-  /** Called at each write and each event: the mesh is not idle. */
+  /** Called on every write and engine event, to signal that the mesh is not idle. */
   stirred(): void
-  /** Its process has ended; with `error` if the test did not end it. */
+  /** Called when the node's process ends. `error` is set unless the test ended the process. */
   ended(error: unknown): void
 }
 
@@ -83,7 +86,7 @@ export class SimulatedNode {
     this.#disk = this.#emptyDisk()
   }
 
-  /** Its wall clock minus the true one, ms. */
+  /** The offset of the node's wall clock from the virtual time. */
   get skewMs(): number {
     return this.#skewMs
   }
@@ -98,7 +101,7 @@ export class SimulatedNode {
     return this.#process?.isDead === false
   }
 
-  /** The true instant at which its next task is due; Infinity without one. */
+  /** The virtual time, without skew, at which the node's next task is due. Infinity if there is none. */
   get nextDueAt(): number {
     return this.isUp && this.#engine !== undefined
       ? this.#engine.nextDueAt - this.skewMs
@@ -106,8 +109,8 @@ export class SimulatedNode {
   }
 
   /**
-   * The time without writes and events after which this node counts as idle, ms; Infinity while an event is sure to come,
-   * as after a member went away, which will be gone.
+   * How long the node must be without writes and events to count as idle. Infinity while a state change is pending,
+   * such as an unreachable member that will be declared gone.
    */
   get restMs(): number {
     if (!this.isUp || this.host === undefined) return REST_MS
@@ -115,16 +118,16 @@ export class SimulatedNode {
     if (mesh?.membership.isAdmitted !== true) return Number.POSITIVE_INFINITY
     const { stores } = mesh.status()
     if (stores.some(({ state, suspect }) => state === 'away' || suspect)) return Number.POSITIVE_INFINITY
-    // It may not have detected yet that a node is down.
+    // The node may not have detected a crash or partition yet.
     if (stores.filter(({ state }) => state === 'live').length !== this.#events.reachable())
       return Number.POSITIVE_INFINITY
     if (mesh.ranges.watched > 0) return Number.POSITIVE_INFINITY
     const { unsure, waiting } = mesh.ranges.status()
-    // An isolated node may stay unsure of its ranges indefinitely.
+    // An isolated node may never confirm that it owns its ranges, so this wait must be finite.
     return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? SETTLE_MS : REST_MS
   }
 
-  /** The number of ranges that it owns; 0 while it is down. */
+  /** Returns the number of ranges that the node owns, which is 0 while it is down. */
   ownedRanges(): number {
     return this.isUp ? (this.#engine?.mesh?.ranges.status().acting ?? 0) : 0
   }
@@ -150,7 +153,7 @@ export class SimulatedNode {
       workTimers.track(process.clock.setTimer(ms, callback), ms),
     )
     const engine = new Engine({ clock: own, random: chance, store, network, Mesh }, this.#options(expect))
-    // Jumps over idle time look like steps of the clock.
+    // Skipping idle time causes `clock-jump` events, so they do not count as activity.
     engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.stirred() })
     this.#engine = engine
     engine.stopped.then(
@@ -174,7 +177,7 @@ export class SimulatedNode {
     this.#events.ended(undefined)
   }
 
-  /** The clock of its machine, with the skew; the engine and the user's thread read the same. */
+  /** Applies the node's skew to a clock. The engine and the application thread see the same skew. */
   #skewed(clock: Clock, setTimer: Clock['setTimer']): Clock {
     return {
       now: () => clock.now() + this.skewMs,
@@ -192,7 +195,7 @@ export class SimulatedNode {
       this.#died = reject
     })
     died.catch(() => undefined)
-    // There is no thread: `died` stands for its end, and close() has nothing to wait for.
+    // There is no worker thread. `died` simulates its exit, and `close()` has nothing to wait for.
     const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
     const { concurrency, profile, handlers } = this.#settings
     const worker = `node-${this.number}-${this.#lives}`
@@ -214,7 +217,7 @@ export class SimulatedNode {
     const { store, timers, dueLoader, mesh } = DEFAULT_OPTIONS
     const { join, replicas } = this.#settings
     return {
-      // Ends of runs are synced at once: a test that then crashes the node finds them.
+      // Sync run outcomes immediately, so that they survive a crash that the test triggers next.
       store: { ...store, ranges: RANGES, journal: { ...store.journal, lazyMs: 0 } },
       timers: { ...timers, sleepMsMax: LOOK_MS },
       dueLoader: { ...dueLoader, aheadMs: AHEAD_MS },
@@ -223,7 +226,7 @@ export class SimulatedNode {
         join,
         expect,
         replicas,
-        // Jumps over idle time look like steps of the clock.
+        // Disable clock step detection, because skipping idle time would trigger it.
         requests: { ...mesh.requests, clockStepMsMin: Number.POSITIVE_INFINITY },
       },
     }

@@ -1,4 +1,4 @@
-/** The test mesh as its user gets it: nodes, network and time put together. */
+/** Implements the public `TestMesh` by combining simulated nodes, a simulated network and the virtual clock. */
 
 import type { SimulatedHost } from '../sim/network/host.ts'
 import { SimulatedSwitch } from '../sim/network/switch.ts'
@@ -29,7 +29,7 @@ import type {
 } from './types.ts'
 import { fakeDate } from './virtual-date.ts'
 
-/** The options, checked and with their defaults. */
+/** The validated options, with defaults applied. */
 export interface MeshSettings {
   readonly handlers: Handlers
   readonly nodes: number
@@ -42,10 +42,10 @@ export interface MeshSettings {
   readonly fakeDate: boolean
 }
 
-/** The time limit for founding a mesh in which each range has an owner; virtual ms. */
+/** The virtual time allowed for bootstrapping, which is complete when every range has an owner. */
 const FOUNDING_MS_MAX = 120_000
 const DAY_MS = 86_400_000
-/** Links without latency, so that a test sees the instants of its schedules. */
+/** Network links have no latency or loss, so that tasks run exactly at their scheduled times. */
 const AT_ONCE = {
   latencyMs: 0,
   jitterMs: 0,
@@ -70,7 +70,7 @@ export class SimulatedTestMesh implements TestMesh {
   constructor(settings: MeshSettings) {
     this.#settings = settings
     const { startAt, seed, nodes, concurrency, profile, replicas, handlerMs } = settings
-    // The founding takes place before `startAt`.
+    // Start the clock early, so that bootstrapping finishes before `startAt`.
     this.#clock = new VirtualClock({ wallMs: startAt - 2 * FOUNDING_MS_MAX })
     const clock = this.#clock
     this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
@@ -104,7 +104,7 @@ export class SimulatedTestMesh implements TestMesh {
     this.#driver = new Driver({ clock, log: this.#log, nodes: this.#simulated, ...timers }, { handlerMs })
   }
 
-  /** Founds the mesh, and ends at `startAt`. Rejects with the reason why an engine did not start. */
+  /** Bootstraps the mesh and advances to `startAt`. Rejects with the engine's error if a node fails to start. */
   async begin(): Promise<void> {
     const nodes = this.#simulated
     const { startAt } = this.#settings
@@ -312,7 +312,7 @@ export class SimulatedTestMesh implements TestMesh {
       const up = this.#fronts.filter((_, i) => this.#simulated[i]?.isUp === true)
       await Promise.all(up.map(front => front.close({ graceMs: 0 })))
     } catch (error) {
-      // A hanging handler was reported to the waiting call.
+      // A stuck handler has already been reported to the call that was waiting for it.
       if (!isCarillonError(error, 'STUCK')) throw error
     } finally {
       for (const node of this.#simulated) node.kill(false)

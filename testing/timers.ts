@@ -2,18 +2,18 @@
 
 import type { Clock, Timer } from '../src/ports/clock.ts'
 
-/** No timeout or retry delay of an engine that leads to visible work is longer than this, ms. */
+/** An upper bound on the engine timeouts and retry delays that can lead to visible work. */
 export const SETTLE_MS = 35_000
 
 /**
- * Tracks the timers that an engine sets while it is active: timeouts, retries and deferred writes. They stand still during a skip, so they
- * must fire first. Heartbeats and polls renew their timers while nothing else happens, and so are not tracked.
+ * Tracks the timers that an engine sets while it is active: timeouts, retries and deferred writes. A skip pauses these
+ * timers, so they must fire first. Heartbeats and polls renew their timers without other activity and are not tracked.
  */
 export class WorkTimers {
   readonly #clock: Clock
-  /** Due times, monotonic ms. */
+  /** The monotonic due time of each tracked timer. */
   readonly #pending = new Map<Timer, number>()
-  /** Timers from the instant `#recentAt`, at which there may yet be activity. */
+  /** The timers that were set at time `#recentAt`. They become pending only if there is activity at that same time. */
   readonly #recent = new Map<Timer, number>()
   #recentAt = Number.NaN
   #activeAt = Number.NaN
@@ -57,7 +57,7 @@ export class WorkTimers {
 }
 
 interface Deadline {
-  /** Epoch ms. */
+  /** The due time in epoch milliseconds. */
   readonly at: number
   readonly arm: (delayMs: number) => Timer
   timer: Timer
@@ -68,12 +68,12 @@ export class UserTimers {
   readonly #now: () => number
   readonly #deadlines = new Set<Deadline>()
 
-  /** `now`: epoch ms, with a fraction. */
+  /** `now` returns fractional epoch milliseconds. */
   constructor(now: () => number) {
     this.#now = now
   }
 
-  /** Epoch ms; Infinity without a timer. */
+  /** The next due time in epoch milliseconds, or Infinity if no timer is set. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
     for (const deadline of this.#deadlines) {

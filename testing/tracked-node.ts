@@ -1,6 +1,6 @@
 /**
- * A node as the test gets it: the real one, whose calls let virtual time pass until they are answered. It is a proxy, so
- * that it has every method of the node.
+ * Wraps the real node in a proxy whose calls advance virtual time until they complete. This is the node object that
+ * tests receive.
  */
 
 import type { CalendarCalls } from '../src/api/calendars.ts'
@@ -11,16 +11,16 @@ import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
 import type { EngineEvent } from '../src/model/wire/calls.ts'
 
 interface Tracker {
-  /** A call is under way. */
+  /** Tracks a call, advancing virtual time until it settles. */
   call<T>(promise: Promise<T>): Promise<T>
-  /** Waits for an end, however far away. */
+  /** Awaits a result without advancing virtual time. */
   wait<T>(promise: Promise<T>, what: string): Promise<T>
   recorded(handler: Handler, takesBatches: boolean): Handler
-  /** How far the node's clock is ahead of the true one. */
+  /** Returns how far the node's clock is ahead of the virtual time. */
   skewMs(): number
 }
 
-/** Smaller steps of the clock are not reported, as in the engine; ms. */
+/** Smaller clock steps are not reported, which matches the engine's threshold. */
 const JUMP_MS = 1000
 
 type Listener = (event: EngineEvent) => void
@@ -28,7 +28,9 @@ type Listener = (event: EngineEvent) => void
 export function trackedNode(node: Node, tracker: Tracker): Node {
   const listeners = new Map<Listener, Listener>()
 
-  /** Jumps over idle time look like steps of the clock to the engine: only those of the test's skew() are reported. */
+  /**
+   * The engine sees each skip of idle time as a clock step. This filter passes on only the steps caused by `skew()`.
+   */
   const steps = (listener: Listener): Listener => {
     const known = listeners.get(listener)
     if (known !== undefined) return known
@@ -94,7 +96,7 @@ export function trackedNode(node: Node, tracker: Tracker): Node {
   const calls = node.calendars as CalendarCalls
   const calendars: Node['calendars'] = {
     list: options => tracker.call(calls.list(options)),
-    // Virtual time would pass while the node loads the code that reads it.
+    // Parse the calendar here, because virtual time would advance while the node lazily loads the parser.
     set: async (name, calendar, options) =>
       tracker.call(calls.keep(name, readCalendar(calendar, calls.now()), options)),
     remove: (name, options) => tracker.call(calls.remove(name, options)),

@@ -1,7 +1,7 @@
 /**
- * The public types of `carillon/testing`. Instants are epoch ms of virtual time, durations are ms or texts as everywhere in
- * Carillon; nodes are named by their number, from 0. No type depends on a test framework: runs are plain values, which any
- * assertion library can compare.
+ * The public types of `carillon/testing`. Timestamps are epoch milliseconds of virtual time, durations are milliseconds
+ * or strings, and nodes are identified by a zero-based index. Runs are plain values, so they work with any assertion
+ * library.
  */
 
 import type { CheckReport } from '../src/api/steps/rehearsal.ts'

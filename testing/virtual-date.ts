@@ -1,10 +1,10 @@
-/** `Date` with virtual time, for handlers that use it. One at a time in a process. */
+/** Replaces the global `Date` with virtual time. Only one test mesh per process can do this at a time. */
 
 import { CarillonError } from '../src/errors.ts'
 
 let isFaked = false
 
-/** Makes `new Date()` and `Date.now()` use `now`; the returned function restores the real one. */
+/** Makes `new Date()` and `Date.now()` use `now`. Returns a function that restores the real `Date`. */
 export function fakeDate(now: () => number): () => void {
   if (isFaked)
     throw new CarillonError('CONFLICT', 'Another test mesh is already using fakeDate. Close that mesh first.')
@@ -22,7 +22,7 @@ export function fakeDate(now: () => number): () => void {
     if (isBack) return
     isBack = true
     isFaked = false
-    // Another fake may have replaced it meanwhile.
+    // Another library may have replaced `Date` in the meantime.
     if (globalThis.Date === VirtualDate) globalThis.Date = RealDate
   }
 }
