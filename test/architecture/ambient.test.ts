@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { ambientUses, type Exception, PURE_FOLDERS } from './ambient.ts'
 import { filesUnder, ROOT } from './source.ts'
 
-/** All that is excepted. Each is a pure and synchronous function, or it stands here with its reason. */
+/** The allowed exceptions, each with its reason. */
 const EXCEPTIONS: readonly Exception[] = [
   { path: 'src/lib/checksum.ts', what: 'node:zlib crc32', why: 'pure and synchronous' },
   ...['brotliCompressSync', 'brotliDecompressSync', 'constants'].map(name => ({
@@ -27,14 +27,14 @@ function pureFiles(): string[] {
   })
 }
 
-test('nothing below the adapters touches time, timers, chance, files or the network', () => {
+test('no module below the adapters directly uses time, timers, randomness, files or the network', () => {
   const files = pureFiles()
   expect(files.length).toBeGreaterThan(10)
   const uses = files.flatMap(path => ambientUses(path, readFileSync(join(ROOT, path), 'utf8'), EXCEPTIONS))
   expect(uses).toEqual([])
 })
 
-test('no exception outlives its use', () => {
+test('every listed exception is still needed', () => {
   for (const exception of EXCEPTIONS) {
     const others = EXCEPTIONS.filter(other => other !== exception)
     const source = readFileSync(join(ROOT, exception.path), 'utf8')
@@ -86,7 +86,7 @@ test.each([
   expect(ambientUses('src/task/task.ts', source)).toEqual([])
 })
 
-test('an exception is for one file and one thing', () => {
+test('an exception covers only one API in one file', () => {
   const source = "import { crc32, gzipSync } from 'node:zlib'"
   expect(ambientUses('src/lib/checksum.ts', source, EXCEPTIONS)).toEqual([
     'src/lib/checksum.ts:1 uses node:zlib gzipSync',
@@ -94,7 +94,7 @@ test('an exception is for one file and one thing', () => {
   expect(ambientUses('src/lib/hash.ts', source, EXCEPTIONS)).toHaveLength(2)
 })
 
-test('says the line', () => {
+test('a violation includes its line number', () => {
   expect(ambientUses('src/a.ts', '\n\nconst t = Date.now()\n')).toEqual([
     'src/a.ts:3 uses the wall clock: Date.now',
   ])

@@ -1,11 +1,11 @@
 /**
- * The rule of the ports: below the adapters nothing asks the machine for time, timers, chance, files or the network.
- * What a seed replays must be all that happens. Comments and strings don't count.
+ * Checks that code below the adapters uses time, timers, randomness, files and the network only through ports.
+ * Otherwise a simulator seed would not replay deterministically. Comments and strings are ignored.
  */
 
 import { importsOf, mask } from './source.ts'
 
-/** Rooms and files that keep the rule: those below the adapters. */
+/** The folders below the adapters, to which the rule applies. */
 export const PURE_FOLDERS = ['ports', 'lib', 'model', 'protocols', 'engine']
 
 const AMBIENT: readonly (readonly [what: string, pattern: RegExp])[] = [
@@ -14,7 +14,7 @@ const AMBIENT: readonly (readonly [what: string, pattern: RegExp])[] = [
   ['the wall clock', /(?<!\bnew\s)(?<![.\w])Date\s*\(/g],
   ['the wall clock', /\bTemporal\s*\.\s*Now\b/g],
   ['the wall clock', /\.formatToParts\s*\(\s*\)|\bDateTimeFormat\b[^\n]*\.format\s*\(\s*\)/g],
-  // What local time and the default zone are is the machine's choice, and differs from node to node.
+  // The local time zone depends on the machine, so it can differ between nodes.
   ['the local time zone', /\.[gs]et(?:FullYear|Month|Date|Day|Hours|Minutes|TimezoneOffset)\s*\(/g],
   ['the local time zone', /\.resolvedOptions\s*\(\s*\)\s*\.\s*timeZone\b/g],
   ['a monotonic clock', /(?<![.\w])performance\b(?=\s*[.?[])/g],
@@ -30,14 +30,14 @@ const AMBIENT: readonly (readonly [what: string, pattern: RegExp])[] = [
   ['a thread', /\bnew\s+(?:Worker|MessageChannel|BroadcastChannel)\b/g],
 ]
 
-/** An import from Node, or a sign of the machine, that a file may have all the same, and why. */
+/** A Node.js import or global that one file is allowed to use. */
 export interface Exception {
   readonly path: string
   readonly what: string
   readonly why: string
 }
 
-/** What `source` does against the rule, with the line. */
+/** Returns one message, with a line number, for each violation in `source`. */
 export function ambientUses(path: string, source: string, exceptions: readonly Exception[] = []): string[] {
   const allowed = new Set(exceptions.filter(exception => exception.path === path).map(({ what }) => what))
   const found: { at: number; what: string }[] = []
@@ -67,7 +67,7 @@ function isNodes(specifier: string): boolean {
   return specifier.startsWith('node:') || NODE_MODULES.test(specifier)
 }
 
-/** The names a file takes from a module; `*` when it takes all of it, or it can't be told. */
+/** Returns the names that a file imports from a module, or `*` if the import does not list names. */
 function namesFrom(source: string, code: string, specifier: string): string[] {
   const names: string[] = []
   for (const match of code.matchAll(/\bimport\s*\{([^}]*)\}\s*from\s*(['"])( *)\2/g)) {

@@ -7,7 +7,7 @@ import { filesUnder, ROOT } from './source.ts'
 const CODE = ['src', 'sim', 'testing', 'test', 'benchmarks', 'examples', 'scripts'].flatMap(folder =>
   filesUnder(folder),
 )
-/** The house's own tests show the checks what they must find. */
+/** These files contain deliberate violations as test input. */
 const OURS = ['test/architecture/files.test.ts']
 const TEXTS = [
   ...CODE,
@@ -19,16 +19,16 @@ const TEXTS = [
 
 const read = (path: string) => readFileSync(join(ROOT, path), 'utf8')
 
-test('no work is left over in a comment', () => {
+test('no file contains a marker of unfinished work', () => {
   expect(TEXTS.flatMap(path => leftOverViolations(path, read(path)))).toEqual([])
 })
 
-test('no test is left out', () => {
+test('no test is skipped or focused', () => {
   const paths = CODE.filter(path => path.startsWith('test/') && !OURS.includes(path))
   expect(paths.flatMap(path => leftOutViolations(path, read(path)))).toEqual([])
 })
 
-test('nothing names a path of one machine', () => {
+test('no file contains a machine-specific path', () => {
   expect(TEXTS.flatMap(path => machinePathViolations(path, read(path)))).toEqual([])
 })
 
@@ -39,7 +39,7 @@ test.each(['package-lock.json', 'site/package-lock.json'])(
   },
 )
 
-test('each of these checks can fail', () => {
+test('each file check detects sample violations', () => {
   expect(leftOverViolations('a.ts', 'a\n// TODO: b\n/* FIXME */ HACK\nconst todoList = 1')).toEqual([
     'a.ts:2 has TODO',
     'a.ts:3 has FIXME',

@@ -1,8 +1,8 @@
-/** What the house asks of single files: no work left over, no test left out, no path of one machine. */
+/** Checks files for markers of unfinished work, skipped tests and machine-specific paths. */
 
 import { mask } from './source.ts'
 
-/** Words of work left over; put together so that this file doesn't have them. */
+/** Markers of unfinished work. They are concatenated so that this file passes the check. */
 const LEFT_OVER = new RegExp(`\\b(?:${['TO' + 'DO', 'FIX' + 'ME', 'XX' + 'X', 'HA' + 'CK'].join('|')})\\b`)
 
 /** Absolute paths below someone's home or work folder; not the same names inside a relative path or an address. */
@@ -19,7 +19,7 @@ export function machinePathViolations(path: string, text: string): string[] {
   return eachLine(path, text, MACHINE_PATH)
 }
 
-/** Tests that are skipped, alone or planned; by name alone, as a run that leaves some out must not pass for all. */
+/** Finds skipped, focused and placeholder tests, which would let a partial run pass as a full run. */
 export function leftOutViolations(path: string, text: string): string[] {
   return eachLine(path, mask(text), LEFT_OUT)
 }

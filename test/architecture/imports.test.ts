@@ -24,7 +24,7 @@ test('imports in src go one way, without cycles, and each dependency is imported
   expect(importViolations(sources, names)).toEqual([])
 })
 
-test('accepts imports from above, from the own room, and from the room beside where that is allowed', () => {
+test('accepts imports from lower layers, the same module and allowed sibling modules', () => {
   const violations = check({
     'src/errors.ts': '',
     'src/ports/clock.ts': '',
@@ -72,12 +72,12 @@ test('rejects an import within a layer unless the rules allow it', () => {
   ])
 })
 
-test('refuses whoever imports index.ts', () => {
+test('rejects an import of index.ts', () => {
   const violations = check({ 'src/cli/main.ts': "import '../index.ts'", 'src/index.ts': '' })
   expect(violations).toEqual(['src/cli/main.ts imports src/index.ts: no file in src may import index.ts'])
 })
 
-test('refuses sim, tests, files that are not there, and files without a room', () => {
+test('rejects imports of sim, tests and missing files, and files outside any module', () => {
   const violations = check({
     'src/lib/task.ts': "import '../../sim/main.ts'\nimport '../../test/support/x.ts'\nimport './gone.ts'",
     'src/utils.ts': '',
@@ -92,7 +92,7 @@ test('refuses sim, tests, files that are not there, and files without a room', (
   ])
 })
 
-test('refuses a dependency that is unknown, unused, or used in two files', () => {
+test('rejects a dependency that is undeclared, unused or imported in two files', () => {
   const violations = check(
     {
       'src/adapters/a.ts': "import 'once'\nimport 'once/part'\nimport '@two/twice/part.js'\nimport 'unknown'",
@@ -107,7 +107,7 @@ test('refuses a dependency that is unknown, unused, or used in two files', () =>
   ])
 })
 
-test('refuses a cycle, also of types, and a file that imports itself', () => {
+test('rejects import cycles, including type imports and self-imports', () => {
   const violations = check({
     'src/lib/a.ts': "import './b.ts'",
     'src/lib/b.ts': "import type { C } from './c.ts'",
@@ -138,13 +138,13 @@ function check(sources: Record<string, string>, dependencies: string[] = []): st
   return importViolations(new Map(Object.entries(sources)), dependencies)
 }
 
-test('the kit for tests stands on top of sim and src, and takes nothing that is not packed', () => {
+test('the test kit imports only packaged files, and neither src nor sim imports it', () => {
   const sources = sourcesUnder('src', 'sim', 'testing')
   expect([...sources.keys()].some(path => path.startsWith('testing/'))).toBe(true)
   expect(kitViolations(sources)).toEqual([])
 })
 
-test('refuses what the kit must not have', () => {
+test("detects violations of the test kit's import rules", () => {
   const violations = kitViolations(
     new Map([
       [

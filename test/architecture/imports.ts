@@ -103,8 +103,8 @@ export function importViolations(
 }
 
 /**
- * What the kit for users' tests (`testing/`) does against its rule: it and what it needs of sim/ are packed, so they import
- * nothing but each other, src and Node; and nobody imports it. What src may do is said above.
+ * Returns the import violations of the test kit (`testing/`). The kit and the sim/ files that it uses ship in the
+ * package, so they may import only each other, src and Node.js built-ins. Neither src nor sim may import the kit.
  */
 export function kitViolations(sources: ReadonlyMap<string, string>): string[] {
   const violations: string[] = []
@@ -176,7 +176,7 @@ function packageOf(specifier: string): string {
     .join('/')
 }
 
-/** One cycle through each edge that closes one, found depth first; types count, as a cycle of types is one of ideas. */
+/** Returns one cycle for each back edge of a depth-first search. */
 function cyclesOf(edges: ReadonlyMap<string, readonly string[]>): string[][] {
   const cycles: string[][] = []
   const done = new Set<string>()

@@ -8,7 +8,7 @@ import { filesUnder, ROOT } from './source.ts'
 
 const files: Files = { exists: path => existsSync(join(ROOT, path)), read: textOf }
 
-test('each link of the README and of docs leads to a file, and to a heading of it', () => {
+test('every link in the README and docs points to an existing file and heading', () => {
   expect(PAGES.flatMap(page => linkViolations(page, files))).toEqual([])
 })
 
@@ -55,7 +55,7 @@ test('each page that the code names exists', () => {
   expect(named.filter(({ page }) => !files.exists(page))).toEqual([])
 })
 
-test('a link that leads nowhere is found', () => {
+test('the link checker detects missing files and headings', () => {
   const pages: Record<string, string> = {
     'README.md':
       '# A\n[a](docs/b.md#the-b--c) [b](docs/b.md#c) [c](docs/c.md) [d](#a) [e](https://a.example/b)',

@@ -1,16 +1,16 @@
-/** Whether the links of a Markdown page lead somewhere: to a file that is there, and to a heading that it has. */
+/** Checks that the links in a Markdown page point to existing files and headings. */
 
 import { dirname, posix } from 'node:path'
 import { slugOf } from '../../site/contents.ts'
 
 export interface Files {
-  /** By path from the root; folders too. */
+  /** Whether a file or folder exists. The path is relative to the repository root. */
   exists(path: string): boolean
   /** The text of a page. */
   read(path: string): string
 }
 
-/** What each relative link of the page lacks. */
+/** Returns one message for each broken relative link in the page. */
 export function linkViolations(page: string, { exists, read }: Files): string[] {
   return linksOf(read(page)).flatMap(({ line, target }) => {
     const [file = '', anchor] = target.split('#')
@@ -23,7 +23,7 @@ export function linkViolations(page: string, { exists, read }: Files): string[] 
   })
 }
 
-/** Links in the text, not in code, and not those to other hosts. */
+/** Returns the relative links outside code spans and code blocks. */
 function linksOf(markdown: string): Array<{ readonly line: number; readonly target: string }> {
   return proseOf(markdown).flatMap((text, i) =>
     [...text.replace(/`[^`]*`/g, '``').matchAll(/\]\(([^()\s]+)\)/g)]
@@ -47,7 +47,7 @@ export function anchorsOf(markdown: string): Set<string> {
   return anchors
 }
 
-/** Its lines, with those of code blocks empty. */
+/** Returns the page's lines, with code blocks blanked. */
 function proseOf(markdown: string): string[] {
   let isCode = false
   return markdown.split('\n').map(line => {

@@ -7,7 +7,7 @@ import { publicTypeViolations } from './public-types.ts'
 import { ROOT } from './source.ts'
 
 test("the package's declarations name no type of a dependency", () => {
-  // Not into dist: other tests build there.
+  // Avoid dist, because other tests build there.
   const out = mkdtempSync(join(tmpdir(), 'carillon-types-'))
   onTestFinished(() => rmSync(out, { recursive: true, force: true }))
   const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc')
@@ -30,7 +30,7 @@ test("the package's declarations name no type of a dependency", () => {
   ).toEqual([])
 })
 
-test('finds what a declaration takes from elsewhere', () => {
+test('detects declarations that reference dependencies or missing files', () => {
   const files: Record<string, string> = {
     'index.d.ts': "import type { A } from './api/a.ts'\nexport * from './gone.js'\nimport 'node:events'",
     'api/a.d.ts':

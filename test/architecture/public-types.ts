@@ -1,12 +1,12 @@
 /**
- * What the package's declarations ask of their user: nothing but Node's own types. A user who checks libraries too
- * must not meet those of our dependencies.
+ * Checks that the package's declarations depend only on Node.js types. Users who disable `skipLibCheck` must not have
+ * to check the types of our dependencies.
  */
 
 import { posix } from 'node:path'
 import { importsOf } from './source.ts'
 
-/** Goes from the entries to all they reach; a sentence for each import that is neither our own nor Node's. */
+/** Follows imports from the entry points, and returns one message for each missing or third-party import. */
 export function publicTypeViolations(
   read: (path: string) => string | undefined,
   entries: readonly string[],
@@ -35,7 +35,7 @@ export function publicTypeViolations(
   return violations
 }
 
-/** tsc leaves `.ts` in the imports of declarations; both that and `.js` mean the declaration beside. */
+/** Maps a `.ts` or `.js` import to its declaration file. tsc keeps the `.ts` extension in declarations. */
 function declarationOf(path: string): string {
   return path.replace(/(?:\.d)?\.[jt]s$/, '.d.ts')
 }

@@ -17,7 +17,7 @@ test('masks the text of templates, and keeps their expressions', () => {
   // biome-ignore-end lint/suspicious/noTemplateCurlyInString: it is source text
 })
 
-test('tells a regular expression from a division', () => {
+test('distinguishes a regular expression from a division', () => {
   expect(blanked(`a = /['"/]/g.test(b)`)).toBe('a = / /g.test(b)')
   expect(blanked(`a / b / 'c'`)).toBe(`a / b / ' '`)
   expect(blanked(`return /[/'] x/`)).toBe('return / /')

@@ -1,7 +1,6 @@
 /**
- * Reads source text for the house's own tests: a small scanner that knows comments, strings, templates and regular
- * expressions, and no more of the language. It keeps every offset, so a place found in the masked text is the same
- * place in the file.
+ * A small source scanner for the architecture tests. It recognizes only comments, strings, templates and regular
+ * expressions. Masking preserves offsets, so positions in the masked text match the original file.
  */
 
 import { readdirSync } from 'node:fs'
@@ -38,7 +37,7 @@ function readEntries(folder: string) {
 export function importsOf(source: string): ImportOf[] {
   const code = mask(source)
   const found: ImportOf[] = []
-  // Masked strings keep their quotes and length: the name stands in the source at the same place.
+  // Masked strings keep their quotes and length, so the specifier is at the same offset in the source.
   for (const match of code.matchAll(/\b(from|import|require(?:\.resolve)?)\b(\s*\(?\s*)(['"`])( *)\3/g)) {
     const [whole, word, between, , blank] = match
     if (word === 'from' && between!.includes('(')) continue // Array.from('x')
@@ -68,7 +67,7 @@ export function mask(source: string): string {
     blank(at, end)
     at = end
   }
-  /** From inside a template to the end of it, or into its next expression. */
+  /** Masks template text up to the closing backtick or the next expression. */
   const template = () => {
     const from = at
     while (at < source.length) {
@@ -132,7 +131,7 @@ function endOfRegexp(source: string, from: number): number {
   return Math.min(at, source.length)
 }
 
-/** A slash begins a regular expression where a value is awaited, and divides where one stands. */
+/** A slash starts a regular expression where an operand is expected. After an operand, it is a division. */
 function regexpMayStartAfter(masked: readonly string[], at: number): boolean {
   let end = at
   while (end > 0 && /\s/.test(masked[end - 1]!)) end -= 1

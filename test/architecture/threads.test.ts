@@ -1,4 +1,4 @@
-/** What a thread loads it keeps for its life: some libraries are dear, and only one of the two threads needs them. */
+/** Checks that each thread loads only the modules that it needs, because loaded modules stay in memory. */
 
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 
 const SRC = join(import.meta.dirname, '../../src')
 
-/** All that a file loads at once: ours by path within src, others by name; without what is imported when it is asked for. */
+/** Returns a file's transitive static imports: paths relative to src, and package names. */
 function loadedBy(entry: string): Set<string> {
   const seen = new Set<string>()
   const waiting = [entry]
@@ -24,14 +24,14 @@ function loadedBy(entry: string): Set<string> {
   return seen
 }
 
-test('the engine’s thread does without what checks the users’ words', () => {
+test('the engine thread does not load validation, HTTP, CLI or libp2p libraries', () => {
   const loaded = loadedBy('adapters/threads/engine-thread.ts')
   expect(loaded).toContain('engine/engine.ts')
   expect(loaded).toContain('model/task/schedule/cron.ts')
   expect([...loaded].filter(each => /json-schema|typebox|hono|commander|libp2p$/.test(each))).toEqual([])
 })
 
-test('the engine’s thread of a node that is alone does without what several nodes need', () => {
+test('the engine thread of a standalone node does not load mesh code', () => {
   const loaded = [...loadedBy('adapters/threads/engine-thread.ts')]
   const meshOnly = [
     'engine/mesh/mesh.ts',
@@ -46,7 +46,7 @@ test('the engine’s thread of a node that is alone does without what several no
   expect(loaded.filter(each => meshOnly.includes(each))).toEqual([])
 })
 
-test('the user’s thread does without the engine, its store and its network', () => {
+test('the application thread does not load the engine, the store or the network', () => {
   const loaded = loadedBy('index.ts')
   expect(loaded).toContain('model/task/options/schema.ts')
   expect([...loaded].filter(each => /^engine\/engine\.ts$|^level$|libp2p|hono|commander/.test(each))).toEqual(
@@ -60,7 +60,7 @@ test('importing createNode() loads no file of the HTTP layer', () => {
   expect(loaded.filter(each => each.startsWith('http/'))).toEqual([])
 })
 
-test('neither thread imports what loads fetch and WebSocket with it', () => {
+test('neither thread imports node:http or node:https, which also load fetch and WebSocket', () => {
   for (const entry of ['index.ts', 'adapters/threads/engine-thread.ts', 'adapters/monitoring/monitor.ts'])
     expect(
       [...loadedBy(entry)].filter(each => /^node:https?$/.test(each)),

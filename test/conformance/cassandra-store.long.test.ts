@@ -1,4 +1,7 @@
-/** Stores, nodes and meshes over one real Cassandra. Three of them, which crash under load: `npm run soak -- crash --store cassandra --servers 3`. */
+/**
+ * Tests stores, nodes and meshes against one real Cassandra server. To crash three servers under load, run `npm run
+ * soak -- crash --store cassandra --servers 3`.
+ */
 
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -48,7 +51,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
   let server: CassandraServer
 
   beforeAll(async () => {
-    // Where a read would be warned of by default, it fails.
+    // Fail reads at the tombstone count that normally only triggers a warning.
     server = await CassandraServer.start({ settings: { tombstone_failure_threshold: 1000 } })
   }, START_MS)
 
@@ -76,7 +79,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     databaseConformance('Cassandra', async () => cassandraDatabase(await server.empty('paged')), { runs: 2 })
   })
 
-  test('holds a value and a batch that are larger than any mutation', async () => {
+  test('stores a value and a batch that exceed the mutation size limit', async () => {
     const url = await server.empty()
     const large = randomBytes(20 * 1024 * 1024)
     const many = Array.from({ length: 200 }, (_, at) => put(`many ${at}`, String(at).repeat(40_000)))
@@ -90,7 +93,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     expect(await textAt(second, 'large')).toBe('small')
   })
 
-  test('finds the head of a queue through which many times as many keys have passed as a read may meet tombstones', async () => {
+  test('reads the head of a queue after deleting far more keys than the tombstone threshold', async () => {
     const store = await opened(await server.empty())
     const key = (n: number): Buffer => Buffer.from(`d${String(n).padStart(9, '0')}`)
     for (let n = 0; n < 20_000; n += 500) {
@@ -105,7 +108,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     expect(server.warnings.filter(line => /tombstone|batch for/i.test(line))).toEqual([])
   })
 
-  test('lets a write that was under way as its lease ran out change nothing, now or for later holders', async () => {
+  test('a write that is in flight when its lease is lost has no effect on later slot holders', async () => {
     const url = await server.empty()
     const proxy = await TcpProxy.to(server.port)
     onTestFinished(() => proxy.stop())
@@ -127,7 +130,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     expect([await textAt(third, 'a'), await textAt(third, 'b')]).toEqual(['first', 'first'])
   })
 
-  test('passes messages of any size in their order', async () => {
+  test('delivers messages of any size in order', async () => {
     const url = await server.empty()
     const options = { slots: 2, waitMs: 0, renewMs: 100 }
     const from = await (await opened(url, options)).shared.messages()
@@ -146,7 +149,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     await Promise.all([from.close(), to.close()])
   })
 
-  test('refuses a keyspace that is missing, would lose tasks, or is used with another quorum', async () => {
+  test('rejects a keyspace that is missing, not durable, or set up with another consistency level', async () => {
     await expect(opened(server.urlOf('none'))).rejects.toThrow(
       "does not have this keyspace. Create it with: create keyspace none with replication = {'class': 'NetworkTopologyStrategy', 'datacenter1': 3}",
     )
@@ -162,7 +165,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     )
   })
 
-  test('a node keeps what is scheduled, and runs it after the next start', async () => {
+  test('a node runs a scheduled task after a restart', async () => {
     const store = `${await server.empty()}?consistency=quorum`
     const first = await createNode({ store, log: false })
     await first.schedule({ id: 'later', name: 'work', payload: 21 })
@@ -173,7 +176,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
   })
 
   test.each(['127.0.0.1:0', 'database'])(
-    'nodes that start at the same moment are one mesh, and the tasks of one that is killed go on (listen: %s)',
+    "nodes that start concurrently form one mesh and take over a killed node's tasks (listen: %s)",
     async listen => {
       const store = await server.database()
       const others = [1, 2].map(() => new NodeProcess({ store, listen, log: false }))
@@ -198,7 +201,7 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
   )
 })
 
-describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs now and then', () => {
+describe.runIf(hasCassandra)('on a server with passwords, TLS and periodic commit log sync', () => {
   const LAX = { isLax: true }
   let folder: string
   let server: CassandraServer
@@ -221,7 +224,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
         authorizer: 'CassandraAuthorizer',
         client_encryption_options: { enabled: true, optional: true, keystore, ssl_context_factory: factory },
         commitlog_sync: 'periodic',
-        // A log that is compressed stays in the process until it is synced: kill -9 takes as much as a power cut.
+        // A compressed commit log is buffered in the process until a sync, so kill -9 loses as much as a power failure.
         commitlog_sync_period: '3600s',
         commitlog_compression: { class_name: 'LZ4Compressor' },
       },
@@ -234,7 +237,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     rmSync(folder, { recursive: true, force: true })
   })
 
-  test('is refused, but for a node that may lose its last moments', async () => {
+  test("rejects the server unless durability is 'interval'", async () => {
     await expect(opened(url)).rejects.toMatchObject({
       code: 'UNSUPPORTED',
       message: expect.stringContaining(
@@ -244,7 +247,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     await (await createNode({ store: url, durability: 'interval', log: false })).close()
   })
 
-  test('refuses a wrong password, and none, without showing it', async () => {
+  test('rejects a wrong or missing password without revealing it', async () => {
     const refused = createNode({ store: url.replace(':cassandra@', ':hidden@') })
     await expect(refused).rejects.toThrow(
       `Storage error at ${url.replace(':cassandra@', '@')}: Provided username cassandra and/or password are incorrect`,
@@ -252,7 +255,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     await expect(opened(url.replace('cassandra:cassandra@', ''))).rejects.toThrow('requires authentication')
   })
 
-  test('needs no more than to select and modify once its tables are there, and says what it is not shown', async () => {
+  test('needs only SELECT and MODIFY once the tables exist, and logs unreadable server settings', async () => {
     const own = await server.database()
     const keyspace = own.split('/').at(-1)
     const limited = own.replace('cassandra:cassandra@', 'ann:a%2Fb@')
@@ -265,7 +268,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     expect(told).toEqual([expect.stringContaining('Cannot read system_views.settings')])
   })
 
-  test('is spoken to by TLS only if its certificate is right', async () => {
+  test('connects over TLS only if the server certificate is valid', async () => {
     const authority = `sslrootcert=${encodeURIComponent(join(folder, 'certificate'))}`
     await expect(opened(`${url}?sslmode=verify-full`, LAX)).rejects.toThrow('self-signed certificate')
     await expect(opened(`${url}?${authority}`, LAX)).rejects.toThrow("does not match certificate's altnames")
@@ -277,7 +280,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     expect(new Set(ours.map(row => row.ssl_enabled))).toEqual(new Set([true]))
   })
 
-  test('gets again what it has lost in a crash', async () => {
+  test('rewrites the data that the server lost in a crash', async () => {
     const told: string[] = []
     const own = await server.database()
     const store = await opened(own, { ...LAX, tell: line => told.push(line) })

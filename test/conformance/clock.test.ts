@@ -4,7 +4,7 @@ import { clockConformance } from './clock.ts'
 
 clockConformance('SystemClock', () => ({
   clock: new SystemClock(),
-  // On a busy machine the time may have passed before the callbacks of this turn have run, and those that they defer.
+  // On a busy machine the timeout can fire before deferred callbacks run, so wait two more event-loop turns.
   pass: ms => new Promise(resolve => setTimeout(() => setImmediate(() => setImmediate(resolve)), ms)),
 }))
 

@@ -1,6 +1,4 @@
-/**
- * The contract of a Clock. `pass(ms)` lets time pass: really for the system's, at once for a virtual one.
- */
+/** Conformance tests for Clock. `pass(ms)` waits in real time or advances a virtual clock. */
 
 import { describe, expect, test } from 'vitest'
 import type { Clock } from '../../src/ports/clock.ts'
@@ -14,8 +12,8 @@ export interface ClockUnderTest {
 const earlyMsMax = 1
 
 export function clockConformance(name: string, make: () => ClockUnderTest): void {
-  describe(`${name} keeps the contract of Clock`, () => {
-    test('tells the wall time in whole milliseconds', () => {
+  describe(`${name} conforms to Clock`, () => {
+    test('returns the wall time in whole milliseconds', () => {
       expect(Number.isInteger(make().clock.now())).toBe(true)
     })
 
@@ -39,7 +37,7 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
       expect(fired[0]).toBeGreaterThanOrEqual(10 - earlyMsMax)
     })
 
-    test('fires timers in the order of their instants', async () => {
+    test('fires timers in deadline order', async () => {
       const { clock, pass } = make()
       const fired: string[] = []
       clock.setTimer(1000, () => fired.push('c'))
@@ -49,7 +47,7 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
       expect(fired).toEqual(['a', 'b', 'c'])
     })
 
-    test('takes a delay below 0 for 0, and still not inside setTimer', async () => {
+    test('treats a negative delay as 0 and still fires asynchronously', async () => {
       const { clock, pass } = make()
       let fired = 0
       clock.setTimer(-5, () => fired++)
@@ -60,7 +58,7 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
       expect(fired).toBe(3)
     })
 
-    test('does not fire a timer of more than 2^31 ms at once', async () => {
+    test('does not immediately fire a timer of 2^31 ms or more', async () => {
       const { clock, pass } = make()
       let fired = 0
       const timers = [2 ** 31, 2 ** 40, Infinity].map(ms => clock.setTimer(ms, () => fired++))
@@ -103,7 +101,7 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
       expect(ran).toEqual(['first', 'second', 'third'])
     })
 
-    test('refuses a delay that is not a number', () => {
+    test('rejects a NaN delay', () => {
       expect(() => make().clock.setTimer(Number.NaN, () => {})).toThrow('delay')
     })
   })

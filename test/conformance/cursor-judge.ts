@@ -1,4 +1,4 @@
-/** What a cursor may show while others write: a model of the rule in src/ports/store.ts. */
+/** Checks what a cursor returns during concurrent writes, against the rule in src/ports/store.ts. */
 
 import { expect } from 'vitest'
 
@@ -10,7 +10,7 @@ export interface JudgedRange {
 
 export class CursorJudge {
   readonly #range: JudgedRange
-  /** What each key has had since the cursor was made; undefined: it was not there. */
+  /** Every value that each key has had since the cursor was opened. `undefined` means that the key was absent. */
   readonly #had = new Map<string, Set<string | undefined>>()
   #last: string | undefined
 
@@ -38,7 +38,10 @@ export class CursorJudge {
     if (page.length === 0) this.#expectNoneBefore(undefined)
   }
 
-  /** Nothing was left out that was there all the time. Undefined: up to the end. */
+  /**
+   * Asserts that the cursor skipped no continuously present key before `next`, or before the end if `next` is
+   * undefined.
+   */
   #expectNoneBefore(next: string | undefined): void {
     for (const [key, had] of this.#had) {
       const isBefore = next === undefined || (this.#range.reverse === true ? key > next : key < next)

@@ -41,7 +41,7 @@ function bedOn(open: (slots: number) => DatabaseStore) {
       nodes,
       topicsOf: node => (nodes[node] as DatabaseNetwork).topics,
       addressOf: node => `database:${node + 1}`,
-      // Its slot is free at once, as it is found to be on one machine; another test kills a real process.
+      // Closing frees the slot immediately, like a crash detected on the same host. Another test kills a real process.
       kill: node => void stores[node]?.close(),
       pass: ms => sleep(ms),
       dispose: async () => {
@@ -67,7 +67,7 @@ afterAll(async () => {
   await Promise.all([postgres?.stop(), redis?.stop()])
 })
 
-/** A database takes longer to make than most tests do, and one whose places were released is as good as new. */
+/** Databases to reuse once their slots are released. Creating one takes longer than most tests. */
 const unused: string[] = []
 
 async function onPostgres(options: BedOptions, port = postgres.port): Promise<TopicsBed> {
@@ -79,7 +79,7 @@ async function onPostgres(options: BedOptions, port = postgres.port): Promise<To
   return { ...bed, dispose: () => bed.dispose().then(() => void unused.push(url)) }
 }
 
-// They mostly wait for what must not happen.
+// These tests run concurrently because they mostly wait to confirm that nothing happens.
 describe.concurrent('in real time', () => {
   describe.runIf(hasPostgres)('over PostgreSQL', () => {
     networkConformance('DatabaseNetwork', onPostgres, SUPPORTS)

@@ -1,4 +1,7 @@
-/** What any database of stores has to do (src/adapters/stores/databases/database-store.ts): the contract of Store, and slots with one holder each. */
+/**
+ * Conformance tests for database backends (src/adapters/stores/databases/database-store.ts). They cover the Store
+ * contract and exclusive slot ownership.
+ */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import {
@@ -10,15 +13,15 @@ import type { StoreOp } from '../../src/ports/store.ts'
 import { type StoreUnderTest, storeConformance } from './store.ts'
 
 export interface DatabaseUnderTest {
-  /** Each call is as if from another process. */
+  /** Each call connects as if from a separate process. */
   readonly connect: Connect
   readonly server?: StoreUnderTest['server']
 }
 
-/** Its holder stands still, as far as its lease shows. */
+/** A lease renewal interval so long that the slot holder appears suspended. */
 export const NEVER_MS = 2 ** 30
 
-/** `make` gives an empty database. */
+/** `make` must return an empty database. */
 export function databaseConformance(
   name: string,
   make: () => Promise<Connect | DatabaseUnderTest>,
@@ -39,7 +42,7 @@ export function databaseConformance(
     options,
   )
 
-  describe(`${name} has slots`, () => {
+  describe(`${name} slots`, () => {
     const stores: DatabaseStore[] = []
     afterEach(() => Promise.all(stores.splice(0).map(store => store.close())))
 
@@ -53,7 +56,7 @@ export function databaseConformance(
       return store
     }
 
-    test('refuses a slot that a living node holds, and keeps the next one apart', async () => {
+    test('rejects a slot that a live node holds, and isolates the data of each slot', async () => {
       const { connect } = await made()
       const first = await opened(connect, { renewMs: 50 })
       await first.write([put('a', 'first')], { sync: true })
@@ -66,7 +69,7 @@ export function databaseConformance(
       expect(await textAt(third, 'a')).toBe('first')
     })
 
-    test('lets a holder that has lost its slot neither write nor read', async () => {
+    test('a holder that lost its slot can neither write nor read', async () => {
       const { connect } = await made()
       const first = await opened(connect, { renewMs: NEVER_MS })
       await first.write([put('a', 'first'), put('b', 'first')], { sync: true })
@@ -83,7 +86,7 @@ export function databaseConformance(
       expect([await textAt(second, 'a'), await textAt(second, 'b')]).toEqual(['first', 'second'])
     })
 
-    test('shares the secret that was kept first, and the addresses of the holders', async () => {
+    test("all slots share the first stored secret and the holders' addresses", async () => {
       const { connect } = await made()
       const options = { slots: 2, waitMs: 0, renewMs: 50 }
       const [first, second] = [

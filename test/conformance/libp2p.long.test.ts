@@ -26,7 +26,7 @@ networkConformance(
     return {
       nodes,
       addressOf: node => addresses[node] as string,
-      // Its events and its sockets end at once; another test kills a real process.
+      // Stopping ends the node's events and sockets immediately. Another test kills a real process.
       kill: node => void nodes[node]?.stop(),
       pass: ms => sleep(ms),
       dispose: async () => {

@@ -21,7 +21,7 @@ async function opened(url: string, options: Partial<DatabaseStoreOptions> = {}):
   return store
 }
 
-/** As a node does it: again after each error that passes. */
+/** Writes as a node does, by reopening and retrying after each transient error. */
 async function written(store: DatabaseStore, ops: readonly StoreOp[]): Promise<void> {
   for (let isFirst = true; ; isFirst = false) {
     try {
@@ -34,8 +34,8 @@ async function written(store: DatabaseStore, ops: readonly StoreOp[]): Promise<v
 }
 
 /**
- * A holder whose write has begun its transaction, and whose commit does not reach the server until `arrive` is called. The next holder has
- * waited for its lease, and has the slot.
+ * Lets a second store take over the slot while the first store has an open write transaction. The first store's commit
+ * is delayed until `arrive` is called.
  */
 async function takenInMidWrite(server: MongoServer, url: string, user = '') {
   const proxy = await TcpProxy.to(server.port)
@@ -48,7 +48,7 @@ async function takenInMidWrite(server: MongoServer, url: string, user = '') {
     .catch((error: unknown) => error)
   const transactions = async () => (await server.command({ serverStatus: 1 }, { user })).transactions
   await expect.poll(() => proxy.isHolding).toBe(true)
-  // Earlier tests may have left some.
+  // Earlier tests may have left open transactions.
   expect((await transactions()).currentInactive).toBeGreaterThanOrEqual(1)
   let next: DatabaseStore | undefined
   const isOpen = async (): Promise<boolean> => {
@@ -59,7 +59,7 @@ async function takenInMidWrite(server: MongoServer, url: string, user = '') {
   return { first, next: next as DatabaseStore, late, arrive }
 }
 
-/** The server would end a transaction by itself after a minute. */
+/** Stops the server from aborting transactions after its default limit of one minute. */
 const PATIENT = { setParameter: 1, transactionLifetimeLimitSeconds: 3600 }
 
 describe.runIf(hasMongo)('on a replica set of one', () => {
@@ -94,7 +94,7 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     return { connect: () => connect(url) }
   })
 
-  test('a write that was under way as the lease ran out neither holds the next one up, nor happens', async () => {
+  test('a write that is in flight when its lease expires is not applied and does not block the next holder', async () => {
     const { first, next, late, arrive } = await takenInMidWrite(server, server.database())
     await next.write([put('b', 'next')], { sync: true })
     arrive()
@@ -103,15 +103,16 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     expect([await textAt(next, 'a'), await textAt(next, 'b')]).toEqual(['first', 'next'])
   })
 
-  test('a server that is slow is waited for', async () => {
-    // Its own: the lock would wait for each transaction that was given up before, which the other one keeps for an hour.
+  test('a write waits for a slow server', async () => {
+    // Use a separate server. On the shared one, the lock would wait an hour for transactions that earlier tests
+    // abandoned.
     const server = await MongoServer.start()
     onTestFinished(() => server.stop())
     const store = await opened(server.database())
     await server.command({ fsync: 1, lock: true })
     const writing = store.write([put('a', 'slow')], { sync: true })
     writing.catch(() => undefined)
-    // Longer than a lost connection is waited for.
+    // Five seconds exceeds the timeout for detecting a lost connection.
     const slow = { currentOp: 1, 'command.autocommit': false, secs_running: { $gte: 5 } }
     try {
       await expect.poll(async () => (await server.command(slow)).inprog, { interval: 500 }).not.toEqual([])
@@ -122,7 +123,7 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     expect(await textAt(store, 'a')).toBe('slow')
   })
 
-  test('connections that a router has forgotten are replaced, and a silent server is noticed', async () => {
+  test('replaces silently dropped connections and detects an unresponsive server', async () => {
     const proxy = await TcpProxy.to(server.port)
     onTestFinished(() => proxy.stop())
     const store = await opened(server.database().replace(`:${server.port}`, `:${proxy.port}`))
@@ -147,7 +148,7 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     expect(value.equals((await (await opened(url)).get(key)) as Uint8Array)).toBe(true)
   })
 
-  test('a dump that is restored elsewhere is known for a copy', async () => {
+  test('detects a dump restored to another database as a copy', async () => {
     const original = await opened(server.urlOf('original'))
     await original.shared.keep({ name: 'mesh', secrets: ['a'.repeat(32)] })
     expect(await original.shared.isCopy()).toBe(false)
@@ -158,11 +159,11 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
   })
 })
 
-describe.runIf(hasMongo)('on a server of its own', () => {
-  test('nothing that was acknowledged is lost as the primary of three is killed, and then the next one', async () => {
+describe.runIf(hasMongo)('on a dedicated server', () => {
+  test('loses no acknowledged write when two successive primaries of three members are killed', async () => {
     const server = await MongoServer.start({ members: 3 })
     onTestFinished(() => server.stop())
-    // What the URL asks for does not weaken it.
+    // Weaker URL options must not reduce durability.
     const url = `${server.database()}&w=1&readPreference=secondary`
     const store = await opened(url)
     let count = 0
@@ -188,7 +189,7 @@ describe.runIf(hasMongo)('on a server of its own', () => {
     expect(values).not.toContain(undefined)
   })
 
-  test('the role readWrite is enough, and a wrong password or a missing right is said at once', async () => {
+  test('the readWrite role suffices, and a wrong password or missing privilege fails at startup', async () => {
     const server = await MongoServer.start({ hasUsers: true })
     onTestFinished(() => server.stop())
     await server.command({ createUser: 'root', pwd: 'root', roles: ['root'] })
@@ -218,7 +219,7 @@ describe.runIf(hasMongo)('on a server of its own', () => {
     expect(await next.shared.isCopy()).toBe(false)
   })
 
-  test('a server without a replica set is refused, with what to do', async () => {
+  test('rejects a standalone server and explains how to enable a replica set', async () => {
     const server = await MongoServer.start({ standsAlone: true })
     onTestFinished(() => server.stop())
     await expect(opened(server.database())).rejects.toMatchObject({

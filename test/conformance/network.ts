@@ -1,7 +1,7 @@
 /**
- * The contract of a Network. `pass(ms)` lets time pass: really for the real one, at once for a virtual clock. What an
- * adapter can't be made to do (a process that dies, a stranger that connects) is tested only where it says so. The links
- * have no faults: those are tested with the simulated network. Tests share nothing, so those in real time may run at once.
+ * Conformance tests for Network. `pass(ms)` waits in real time or advances a virtual clock. Optional behaviour, such as
+ * process death, is tested only if the adapter declares support. Link faults are covered by the simulated network's
+ * tests. The tests share no state, so they can run concurrently.
  */
 
 import { describe, expect, test as plainTest } from 'vitest'
@@ -9,9 +9,9 @@ import type { Network, Plane } from '../../src/ports/network.ts'
 import { NetworkLog } from '../support/network-log.ts'
 
 export interface NetworkBed {
-  /** Not started. Each has its own id, and listens at its address once it is. */
+  /** The nodes, not yet started. Each has a unique ID. */
   readonly nodes: readonly Network[]
-  /** The address at which the node will listen: known before its start, so that it can be dialled too early. */
+  /** Returns the node's listen address. It is known before startup, so tests can dial too early. */
   addressOf(node: number): string
   /** The node's process dies, as by kill -9. Only with `supports.kill`. */
   kill?(node: number): void
@@ -23,7 +23,7 @@ export interface BedOptions {
   readonly count: number
   /** This node has another secret. Only with `supports.strangers`. */
   readonly stranger?: number
-  /** This node takes no frames longer than so many bytes, on any plane. Only with `supports.frameLimits`. */
+  /** Limits this node's frame size on every channel. Requires `supports.frameLimits`. */
   readonly small?: { readonly node: number; readonly frameBytesMax: number }
 }
 
@@ -42,9 +42,9 @@ interface Flow {
 
 const ORDERED = ['replication', 'bulk', 'calls'] as const
 const PLANES = ['liveness', ...ORDERED] as const
-/** On a network without faults all pending events have happened by then; ms. */
+/** The maximum wait for an event on a fault-free network. */
 const SOON_MS = 60_000
-/** More than any adapter should take before its credit is used up. */
+/** An upper bound on the bytes that any adapter accepts before it applies backpressure. */
 const CREDIT_BYTES_MAX = 64 * 1024 * 1024
 
 export function networkConformance(
@@ -60,15 +60,15 @@ export function networkConformance(
     },
   })
 
-  describe(`${name} keeps the contract of Network`, () => {
-    test('names itself, and its addresses once it has started', async ({ scene }) => {
+  describe(`${name} conforms to Network`, () => {
+    test('a started node has a unique ID and reports its addresses', async ({ scene }) => {
       const { nodes, bed } = scene
       const [a, b] = await nodes(2)
       expect(a.self).not.toBe(b.self)
       expect(a.network.addresses).toContain(bed.addressOf(0))
     })
 
-    test('connects two nodes, and tells both once, the dialler with the address', async ({ scene }) => {
+    test('notifies both nodes of a connection once, and gives the dialler the address', async ({ scene }) => {
       const { pair, bed } = scene
       const [a, b] = await pair()
       await bed.pass(500)
@@ -76,7 +76,7 @@ export function networkConformance(
       expect(b.told).toEqual([`connected ${a.self} at undefined`])
     })
 
-    test('holds one connection to an address that it was given twice', async ({ scene }) => {
+    test('opens one connection when an address is added twice', async ({ scene }) => {
       const { pair, bed } = scene
       const [a, b] = await pair()
       a.connect(bed.addressOf(1))
@@ -84,7 +84,7 @@ export function networkConformance(
       expect([a.told.length, b.told.length]).toEqual([1, 1])
     })
 
-    test('ends in one connection when both sides dial, at once or one after the other', async ({ scene }) => {
+    test('keeps one connection when both sides dial, concurrently or sequentially', async ({ scene }) => {
       const { nodes, until, bothConnected, pump, bed } = scene
       const [a, b, c] = await nodes(3)
       a.connect(bed.addressOf(1))
@@ -105,7 +105,7 @@ export function networkConformance(
       await until('each has heard each', () => ways.every(([a, b]) => b.framesFrom(a.self).length === 1))
     })
 
-    test('carries frames of every size on the ordered planes', async ({ scene }) => {
+    test('delivers frames of every size on the ordered channels', async ({ scene }) => {
       const { pair, until, pump } = scene
       const [a, b] = await pair()
       for (const plane of ORDERED) {
@@ -117,9 +117,7 @@ export function networkConformance(
       expect(b.frames.every(({ frame }) => frame.constructor === Uint8Array)).toBe(true)
     })
 
-    test('carries frames of every size on the liveness plane, if they are sent often enough', async ({
-      scene,
-    }) => {
+    test('delivers frames of every size on the liveness channel, given enough retries', async ({ scene }) => {
       const { pair, bed } = scene
       const [a, b] = await pair()
       for (const length of [1, 2, 1000, a.network.frameBytesMax.liveness]) {
@@ -135,7 +133,9 @@ export function networkConformance(
       expect(new Set(b.frames.map(({ frame }) => frame.length)).size).toBe(4)
     })
 
-    test('keeps the order of each ordered plane, both ways at once, each frame once', async ({ scene }) => {
+    test('each ordered channel delivers frames in order and exactly once, in both directions', async ({
+      scene,
+    }) => {
       const { pair, until, pump } = scene
       const [a, b] = await pair()
       const frames = Array.from({ length: 3000 }, (_, at) => numbered(at, 4 + ((at * 131) % 3000)))
@@ -152,7 +152,7 @@ export function networkConformance(
       }
     })
 
-    test('takes only as much as its credit, and tells when there is room again', async ({ scene }) => {
+    test('applies backpressure when credit runs out, and signals when it has drained', async ({ scene }) => {
       const { pair, until } = scene
       const [a, b] = await pair()
       for (const plane of ORDERED) {
@@ -173,7 +173,7 @@ export function networkConformance(
       }
     })
 
-    test('sends what is sent in the event that tells of the connection', async ({ scene }) => {
+    test('delivers a frame that is sent from the connection callback', async ({ scene }) => {
       const { nodes, until, bed } = scene
       const [a, b] = await nodes(2)
       for (const log of [a, b]) log.onConnected = peer => void log.send(peer, 'replication', numbered(1, 4))
@@ -181,7 +181,7 @@ export function networkConformance(
       await until('both have heard the other', () => a.frames.length === 1 && b.frames.length === 1)
     })
 
-    test('leaves a frame to its receiver: changes to it are seen nowhere else', async ({ scene }) => {
+    test('mutating a received frame does not affect the sender or other receivers', async ({ scene }) => {
       const { nodes, until, bothConnected, bed } = scene
       const [a, b, c] = await nodes(3)
       for (const log of [b, c]) log.onFrame = ({ frame }) => expect(same(frame, numbered(5, 500))).toBe(true)
@@ -199,7 +199,7 @@ export function networkConformance(
       await until('both have it again', () => b.frames.length === 2 && c.frames.length === 2)
     })
 
-    test('refuses a frame that is empty or too long, and lets the connection be', async ({ scene }) => {
+    test('rejects an empty or oversized frame without closing the connection', async ({ scene }) => {
       const { pair, bed } = scene
       const [a, b] = await pair()
       for (const plane of PLANES) {
@@ -211,7 +211,7 @@ export function networkConformance(
       expect([a.isConnected(b.self), b.frames.length]).toEqual([true, 0])
     })
 
-    test('takes no frame for a node without a connection', async ({ scene }) => {
+    test('send() returns false for a node that is not connected', async ({ scene }) => {
       const { pair, until, bed } = scene
       const [a, b] = await pair()
       expect(a.send('nobody', 'replication', numbered(1, 4))).toBe(false)
@@ -224,7 +224,9 @@ export function networkConformance(
       expect([a.frames.length, b.frames.length]).toEqual([0, 0])
     })
 
-    test('ends a connection on both sides, tells each once why, and dials again', async ({ scene }) => {
+    test('disconnect() notifies both sides once with the reason, and the dialler reconnects', async ({
+      scene,
+    }) => {
       const { pair, until, bothConnected } = scene
       const [a, b] = await pair()
       a.disconnect(b.self)
@@ -238,7 +240,7 @@ export function networkConformance(
       await until('it is back', () => connections(a, b) === 3 && connections(b, a) === 3)
     })
 
-    test('dials a forgotten address no more, and keeps the connection that stands', async ({ scene }) => {
+    test('forget() stops redialling but keeps the existing connection', async ({ scene }) => {
       const { pair, until, bed } = scene
       const [a, b] = await pair()
       a.forget(bed.addressOf(1))
@@ -269,7 +271,7 @@ export function networkConformance(
       expect(connections(a, b)).toBe(1)
     })
 
-    test('dials no more once it has forgotten an address that it did not reach', async ({ scene }) => {
+    test('forget() stops dialling an address that was never reached', async ({ scene }) => {
       const { nodes, until, bed } = scene
       const [a] = await nodes(2, { started: 1 })
       a.connect(bed.addressOf(1))
@@ -281,7 +283,7 @@ export function networkConformance(
       expect(a.told.length).toBe(before)
     })
 
-    test('seeks the node at an address until the first dial has shown it, whichever side has dialled', async ({
+    test('an address is pending only until its first dial completes, whichever side dials', async ({
       scene,
     }) => {
       const { nodes, until, start, bothConnected, bed } = scene
@@ -310,9 +312,7 @@ export function networkConformance(
       expect(new Set(a.told)).toEqual(new Set([`dial of ${bed.addressOf(0)} failed: rejected`]))
     })
 
-    test('tells nothing after stop, and its peers that it is gone; others are refused then', async ({
-      scene,
-    }) => {
+    test('stop() ends events, disconnects peers and rejects new connections', async ({ scene }) => {
       const { pair, until, settled, bed } = scene
       const [a, b] = await pair()
       a.connect(bed.addressOf(1))
@@ -330,7 +330,7 @@ export function networkConformance(
     })
 
     if (supports.kill) {
-      test('shows peers that a process is gone: a reset, and then refused dials', async ({ scene }) => {
+      test('peers of a killed process see a reset and then refused connections', async ({ scene }) => {
         const { nodes, until, bothConnected, bed, kill } = scene
         const [a, b, c] = await nodes(3)
         for (const log of [a, c]) {
@@ -347,7 +347,7 @@ export function networkConformance(
     }
 
     if (supports.strangers) {
-      test('admits no node without the secret, and is not admitted by it either', async ({ scene }) => {
+      test('nodes with different secrets reject each other', async ({ scene }) => {
         const { nodes, until, bed } = scene
         const [a, b] = await nodes(2, { stranger: 1 })
         a.connect(bed.addressOf(1))
@@ -361,24 +361,21 @@ export function networkConformance(
     }
 
     if (supports.frameLimits) {
-      test.for(PLANES)(
-        'closes the connection on a frame of %s that is longer than it takes',
-        async (plane, { scene }) => {
-          const { pair, until, pump, bed } = scene
-          const [a, b] = await pair({ small: { node: 1, frameBytesMax: 100 } })
-          a.forget(bed.addressOf(1))
-          await pump([{ from: a, to: b, plane, frames: [numbered(1, 100)] }])
-          await until('it takes what it can', () => b.frames.length === 1)
-          await pump([{ from: a, to: b, plane, frames: [numbered(1, 101)] }])
-          await until('both know', () => !a.isConnected(b.self) && !b.isConnected(a.self))
-          expect(b.frames).toHaveLength(1)
-        },
-      )
+      test.for(PLANES)('closes the connection on an oversized %s frame', async (plane, { scene }) => {
+        const { pair, until, pump, bed } = scene
+        const [a, b] = await pair({ small: { node: 1, frameBytesMax: 100 } })
+        a.forget(bed.addressOf(1))
+        await pump([{ from: a, to: b, plane, frames: [numbered(1, 100)] }])
+        await until('it takes what it can', () => b.frames.length === 1)
+        await pump([{ from: a, to: b, plane, frames: [numbered(1, 101)] }])
+        await until('both know', () => !a.isConnected(b.self) && !b.isConnected(a.self))
+        expect(b.frames).toHaveLength(1)
+      })
     }
   })
 }
 
-/** The nodes of one test, and how it waits for them. */
+/** Creates the nodes and wait helpers for one test. */
 function sceneOf(make: (options: BedOptions) => Promise<NetworkBed>) {
   let bed: NetworkBed
   let running: NetworkLog[] = []
@@ -427,7 +424,7 @@ function sceneOf(make: (options: BedOptions) => Promise<NetworkBed>) {
     return [a, b]
   }
 
-  /** Sends all of all flows, each as its credit allows. */
+  /** Sends every frame of every flow, respecting backpressure. */
   async function pump(flows: readonly Flow[]): Promise<void> {
     const rest = flows.map(flow => ({ flow, at: 0, refusedAt: -1 }))
     const goOn = (each: (typeof rest)[number]): boolean => {
@@ -474,7 +471,7 @@ function same(a: Uint8Array | undefined, b: Uint8Array): boolean {
   return a !== undefined && Buffer.compare(a, b) === 0
 }
 
-/** The first place at which the frames that arrived differ from those that were sent. */
+/** Returns the first five indexes at which the received frames differ from the sent frames. */
 function differences(arrived: readonly Uint8Array[], sent: readonly Uint8Array[]): number[] {
   const length = Math.max(arrived.length, sent.length)
   const at = Array.from({ length }, (_, at) => at)

@@ -56,7 +56,7 @@ describe.runIf(hasPostgres)('on a server', () => {
     { runs: 30 },
   )
 
-  test('what was written outlives kill -9 of the server, synced or not, while the store is open', async () => {
+  test('synced and unsynced writes survive kill -9 of the server while the store stays open', async () => {
     const lazy = await PostgresServer.start({ syncsLate: true })
     const store = new DatabaseStore(postgresDatabase(lazy.database()))
     await store.open()
@@ -65,7 +65,7 @@ describe.runIf(hasPostgres)('on a server', () => {
       await store.write([{ type: 'put', key, value: key }], { sync: n === 10 })
     await lazy.crash()
     await lazy.up()
-    // As a node does: it writes the next thing, and opens the store again until that succeeds.
+    // Like a node, reopen the store until the next write succeeds.
     const last = { type: 'put', key: Buffer.from('last'), value: Buffer.from('last') } as const
     await expect
       .poll(() =>

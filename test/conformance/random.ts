@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import type { Random } from '../../src/ports/random.ts'
 
 export function randomConformance(name: string, make: () => Random): void {
-  describe(`${name} keeps the contract of Random`, () => {
+  describe(`${name} conforms to Random`, () => {
     test('draws floats of [0, 1) that fill the range evenly', () => {
       const random = make()
       const buckets = new Array<number>(10).fill(0)
@@ -12,7 +12,7 @@ export function randomConformance(name: string, make: () => Random): void {
         const bucket = Math.floor(float * 10)
         buckets[bucket] = (buckets[bucket] ?? 0) + 1
       }
-      // 2000 each, sigma 42: seven sigma.
+      // The expected count is 2000 with a standard deviation of 42. Allow seven deviations.
       for (const count of buckets) expect(Math.abs(count - 2000)).toBeLessThan(300)
     })
 
@@ -31,11 +31,11 @@ export function randomConformance(name: string, make: () => Random): void {
       const bytes = make().bytes(100_000)
       const counts = new Array<number>(256).fill(0)
       for (const byte of bytes) counts[byte] = (counts[byte] ?? 0) + 1
-      // 391 each, sigma 20: seven sigma.
+      // The expected count is 391 with a standard deviation of 20. Allow seven deviations.
       for (const count of counts) expect(Math.abs(count - 391)).toBeLessThan(140)
     })
 
-    test('never hands the same bytes out twice, and leaves them to the caller', () => {
+    test('returns distinct byte arrays that the caller owns', () => {
       const random = make()
       const first = random.bytes(16)
       const copy = Uint8Array.from(first)

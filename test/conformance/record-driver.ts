@@ -1,4 +1,4 @@
-/** The contract of a RecordDriver (src/adapters/stores/databases/records/driver.ts), and all that is made of one. */
+/** Conformance tests for RecordDriver (src/adapters/stores/databases/records/driver.ts) and the store built on it. */
 
 import { randomBytes } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
@@ -16,7 +16,7 @@ interface DriverUnderTest extends Pick<DatabaseUnderTest, 'server'> {
 const HEAD = { kind: 'head', id: 1 } as const
 const ALL = { gte: new Uint8Array(0), lt: Uint8Array.of(255, 255), reverse: false, values: true }
 
-/** `make` gives an empty database. */
+/** `make` must return an empty database. */
 export function recordDriverConformance(
   name: string,
   make: () => Promise<DriverUnderTest>,
@@ -31,7 +31,7 @@ export function recordDriverConformance(
     options,
   )
 
-  describe(`${name} keeps the contract of RecordDriver`, () => {
+  describe(`${name} conforms to RecordDriver`, () => {
     let connect: DriverUnderTest['connect']
     let driver: RecordDriver
     const stores: DatabaseStore[] = []
@@ -53,11 +53,11 @@ export function recordDriverConformance(
       return store
     }
 
-    test('lets one of several set a record, with its parts alone', async () => {
+    test('exactly one concurrent swap succeeds, and only its writes are applied', async () => {
       let before: string | undefined
       for (const round of ['first', 'second']) {
         const names = ['a', 'b', 'c', 'd'].map(name => `${round} ${name}`)
-        // One that has waited for long may end the transaction of another: the record says what became of that.
+        // A blocked swap may abort another swap's transaction. Read the record to learn the outcome.
         const swap = (name: string): Promise<boolean> =>
           driver.swap(HEAD, before, recordOf(name), [putOf(name)]).catch(async (error: unknown) => {
             if (!isPassing(error)) throw error
@@ -76,14 +76,14 @@ export function recordDriverConformance(
       }
     })
 
-    test('sets no record from a version that it never had', async () => {
+    test('a swap from an unknown version fails and writes nothing', async () => {
       expect(await driver.swap(HEAD, 'never', recordOf('a'), [putOf('a')])).toBe(false)
       expect(await driver.swap(HEAD, 'never', recordOf('a'))).toBe(false)
       expect(await driver.record(HEAD)).toBeUndefined()
       expect(await driver.page(1, 'data', ALL, 10)).toEqual([])
     })
 
-    test('keeps kinds, slots and areas apart', async () => {
+    test('isolates record kinds, slots and areas', async () => {
       for (const id of [1, 2, 10, 256]) {
         await driver.swap({ kind: 'lease', id }, undefined, recordOf(`lease ${id}`))
         await driver.swap({ kind: 'mesh', id }, undefined, recordOf('mesh'))
@@ -98,7 +98,7 @@ export function recordDriverConformance(
       }
     })
 
-    test('holds a value that is larger than any call, and nothing of it afterwards', async () => {
+    test('stores a value above the request size limit, and deletes its chunks on overwrite', async () => {
       const store = await opened()
       const key = Buffer.from('large')
       for (const size of [driver.limits.bytes + driver.limits.valueBytes, driver.limits.valueBytes, 1]) {
@@ -110,7 +110,7 @@ export function recordDriverConformance(
         expect(await driver.page(1, area, ALL, 1)).toHaveLength(0)
     })
 
-    test('passes messages of any size in their order', async () => {
+    test('delivers messages of any size in order', async () => {
       const [from, to] = [await (await opened()).shared.messages(), await (await opened()).shared.messages()]
       const sent = [10, 2 * driver.limits.valueBytes, 1, 300, 20].map(size => randomBytes(size))
       const received: Message[] = []

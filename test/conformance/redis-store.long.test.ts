@@ -48,7 +48,7 @@ describe.runIf(hasRedis)('on a server', () => {
     { runs: 30 },
   )
 
-  test('what is written outlives kill -9 of the server, and the store goes on with it', async () => {
+  test('writes survive kill -9 of the server, and the store recovers', async () => {
     const store = new DatabaseStore(redisDatabase(server.empty()))
     await store.open()
     const key = (n: number): Uint8Array => Buffer.from(`key ${n}`)
@@ -78,10 +78,10 @@ describe.runIf(hasRedis)('on a server', () => {
     await store.close()
   })
 
-  test('a holder that lost its place writes nothing more', async () => {
+  test('a holder that lost its slot cannot write', async () => {
     const first = new DatabaseStore(redisDatabase(server.empty()))
     await first.open()
-    // As if it had slept for longer than its lease.
+    // Simulate a holder that was suspended for longer than its lease.
     server.cli('hset', '{carillon:1}:holder', 'token', '')
     const second = new DatabaseStore(redisDatabase(server.url))
     await second.open()
@@ -94,14 +94,14 @@ describe.runIf(hasRedis)('on a server', () => {
     await second.close()
   })
 
-  test('a store that is opened again beside writes keeps its place', async () => {
+  test('a store keeps its slot when reopened during writes', async () => {
     const store = new DatabaseStore(redisDatabase(server.empty()))
     await store.open()
     const put = (n: number): Promise<void> =>
       store.write([{ type: 'put', key: Buffer.from(String(n)), value: new Uint8Array(100_000) }], {
         sync: true,
       })
-    // As after a read that found no connection: no write has failed.
+    // Reopen without a failed write, as happens when a read loses its connection.
     const all: Promise<void>[] = []
     for (let n = 0; n < 60; n++) {
       all.push(put(n))
@@ -112,7 +112,7 @@ describe.runIf(hasRedis)('on a server', () => {
     await store.close()
   })
 
-  test('a place that a living node holds is refused, and says who has it', async () => {
+  test('rejects a slot that a live node holds, and names the holder', async () => {
     const first = new DatabaseStore(redisDatabase(server.empty()))
     await first.open()
     const second = new DatabaseStore(redisDatabase(server.url), { waitMs: 1200 })
@@ -124,7 +124,7 @@ describe.runIf(hasRedis)('on a server', () => {
   })
 })
 
-describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
+describe.runIf(hasRedis)('rejects server settings that could lose tasks', () => {
   test.each([
     [{ appendonly: 'no' }, /appendonly/],
     [
@@ -145,9 +145,7 @@ describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
     await server.stop()
   })
 
-  test('a user without INFO is told ACL rules that are sufficient on their own', async ({
-    onTestFinished,
-  }) => {
+  test('the error for a user without INFO lists sufficient ACL rules', async ({ onTestFinished }) => {
     const server = await RedisServer.start()
     onTestFinished(() => server.stop())
     server.cli('acl', 'setuser', 'app', 'on', '>secret', '~*', '+@all', '-@dangerous')
@@ -168,7 +166,7 @@ describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
     await store.close()
   })
 
-  test('a full one takes nothing more, and goes on once there is memory', async () => {
+  test('writes fail with STORE_FULL until the server has memory again', async () => {
     const server = await RedisServer.start({ maxmemory: '8mb' })
     const store = new DatabaseStore(redisDatabase(server.url))
     await store.open()

@@ -1,6 +1,4 @@
-/**
- * The contract of a Store. `settle` waits for a promise of the store: a virtual clock has to be driven for that.
- */
+/** Conformance tests for Store. `settle` awaits a store promise, and advances the virtual clock if there is one. */
 
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
@@ -11,7 +9,10 @@ export interface StoreUnderTest {
   readonly store: Store
   /** Another store on the same disk, once the first is closed; undefined if the store is in memory only. */
   readonly again?: () => Store
-  /** Of a database: it loses what was written since, as a crash or a fail-over does. The store stays open. */
+  /**
+   * Saves and rolls back the database server's state, to simulate writes lost in a crash or failover. The store stays
+   * open.
+   */
   readonly server?: { save(): Promise<void>; goBack(): Promise<void> }
   settle<T>(promise: Promise<T>): Promise<T>
   dispose(): Promise<void>
@@ -22,7 +23,7 @@ export function storeConformance(
   make: () => Promise<StoreUnderTest>,
   options: { readonly runs: number },
 ): void {
-  describe(`${name} keeps the contract of Store`, () => {
+  describe(`${name} conforms to Store`, () => {
     let subject: StoreUnderTest
     let store: Store
     let settle: StoreUnderTest['settle']
@@ -39,7 +40,7 @@ export function storeConformance(
       await subject.dispose()
     })
 
-    test('reads what was written, and undefined where nothing was', async () => {
+    test('returns written values, and undefined for missing keys', async () => {
       await settle(store.write([put('a', '1')], { sync: true }))
       expect(text(await settle(store.get(bytes('a'))))).toBe('1')
       expect(await settle(store.get(bytes('b')))).toBeUndefined()
@@ -83,13 +84,13 @@ export function storeConformance(
       expect(shown(await readAll(settle, store, everything, 1000))).toEqual(['29998=new'])
     })
 
-    test('takes a write of nothing', async () => {
+    test('accepts an empty batch', async () => {
       await settle(store.write([], { sync: false }))
       await settle(store.write([], { sync: true }))
       expect(await readAll(settle, store, everything, 10)).toEqual([])
     })
 
-    test('keeps empty values, and values of any size, whole', async () => {
+    test('stores values of any size intact, including empty ones', async () => {
       const sizes = [0, 1, 1023, 1024, 1025, 70_000, 500_000]
       const values = sizes.map(size => Uint8Array.from({ length: size }, (_, at) => (at * 31 + size) & 255))
       for (const [at, value] of values.entries()) {
@@ -100,7 +101,7 @@ export function storeConformance(
       }
     })
 
-    test('keeps its own copy, and gives the caller one', async () => {
+    test('copies buffers on write and on read', async () => {
       const op = put('a', '1')
       await settle(store.write([op], { sync: true }))
       op.key.fill(0)
@@ -193,7 +194,7 @@ export function storeConformance(
     })
 
     test.each([false, true])(
-      'shows what was there when the cursor was made, as it was or as it is (reverse: %s)',
+      'a cursor returns existing keys with their old or new value during writes (reverse: %s)',
       async reverse => {
         const model = new Map(['a', 'b', 'c', 'e'].map(key => [key, '1']))
         await settle(
@@ -236,7 +237,7 @@ export function storeConformance(
       expect(left.map(([key]) => text(key))).toEqual(keys.filter(key => key < '0500' || key >= '2750'))
     })
 
-    test('waits in close for the writes under way, and is closed twice safely', async () => {
+    test('close() waits for in-flight writes and is idempotent', async () => {
       const writes = Array.from({ length: 20 }, (_, at) =>
         store.write([put(`${at}`, 'x')], { sync: at % 2 === 0 }),
       )
@@ -284,7 +285,7 @@ export function storeConformance(
       )
     })
 
-    test('shows and keeps all that was written, though its server has lost the latest of it', async () => {
+    test('restores recent writes that the server lost', async () => {
       const { server } = subject
       if (server === undefined) return
       await settle(store.write([put('a', '1'), put('b', '1')], { sync: true }))
@@ -304,7 +305,7 @@ export function storeConformance(
       expect(shown(await readAll(settle, store, everything, 10))).toEqual(['a=2', 'd=2', 'e=3'])
     })
 
-    test('goes on over a server that has lost that the store was opened', async () => {
+    test('keeps working after the server rolls back to before the store was opened', async () => {
       const { server, again } = subject
       if (server === undefined || again === undefined) return
       await settle(store.write([put('a', '1')], { sync: true }))

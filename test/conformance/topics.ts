@@ -9,18 +9,18 @@ export interface TopicsBed extends NetworkBed {
   topicsOf(node: number): Topics
 }
 
-/** On a network without faults all pending events have happened by then; ms. */
+/** The maximum wait for an event on a fault-free network. */
 const SOON_MS = 20_000
 
 interface Heard {
   readonly topics: Topics
   readonly messages: string[]
-  /** What was told of subscribers. */
+  /** The subscriber change notifications that the node received. */
   readonly told: string[]
 }
 
 export function topicsConformance(name: string, make: (count: number) => Promise<TopicsBed>): void {
-  describe(`${name} keeps the contract of Topics`, { concurrent: false }, () => {
+  describe(`${name} conforms to Topics`, { concurrent: false }, () => {
     let bed: TopicsBed
     let logs: NetworkLog[] = []
 
@@ -36,7 +36,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
       expect(predicate(), what).toBe(true)
     }
 
-    /** All are connected with all, as the nodes of a mesh are. */
+    /** Starts fully connected nodes, as in a mesh. */
     async function nodes(count: number): Promise<Heard[]> {
       bed = await make(count)
       const heard = bed.nodes.map((_, i): Heard => {
@@ -67,12 +67,12 @@ export function topicsConformance(name: string, make: (count: number) => Promise
 
     const publish = ({ topics }: Heard, text: string): void => topics.publish('t', Buffer.from(text))
 
-    test('brings a message to all other subscribers, once, and to nobody else', async () => {
+    test('delivers a message once to every other subscriber and to no other node', async () => {
       const all = await nodes(4)
       const [a, b, c, d] = all as [Heard, Heard, Heard, Heard]
       for (const { topics } of [a, b, c]) topics.subscribe('t')
       d.topics.subscribe('other')
-      // `isHeard` speaks of any subscriber: that all know all shows only by what arrives.
+      // `isHeard` is true for any one subscriber. Only delivered messages prove that every subscription has propagated.
       const greeted = ({ messages }: Heard, from: string): boolean =>
         messages.some(text => text.startsWith(`t: hello of ${from}`))
       const areGreeted = (): boolean =>
@@ -98,7 +98,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
       expect(d.messages).toEqual([])
     })
 
-    test('knows that nobody listens: before, after, and while only this node does', async () => {
+    test('tracks whether a topic has remote subscribers', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
       expect(a.topics.isHeard('t')).toBe(false)
       a.topics.subscribe('t')
@@ -117,7 +117,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
       expect(a.told).toEqual([])
     })
 
-    test('takes the same message twice for two', async () => {
+    test('does not deduplicate identical messages', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
       a.topics.subscribe('t')
       await until('the other knows', () => b.topics.isHeard('t'))
@@ -127,7 +127,7 @@ export function topicsConformance(name: string, make: (count: number) => Promise
       expect(a.messages).toEqual(['t: same', 't: same'])
     })
 
-    test('a subscription outlasts the connection, and a lost peer no longer counts', async () => {
+    test('a subscription survives reconnection and ends when the peer stops', async () => {
       const [a, b] = (await nodes(2)) as [Heard, Heard]
       a.topics.subscribe('t')
       await until('the other knows', () => b.topics.isHeard('t'))

@@ -34,7 +34,7 @@ function read(reader: ByteReader, type: Piece['type']): unknown {
 }
 
 describe('ByteWriter and ByteReader', () => {
-  test('reads what was written, also by a writer that is used again', () => {
+  test('values round-trip, including with a reused writer', () => {
     const out = new ByteWriter(64)
     fc.assert(
       fc.property(fc.array(piece, { maxLength: 30 }), pieces => {
@@ -62,7 +62,7 @@ describe('ByteWriter and ByteReader', () => {
     expect(reader.source).toBe(whole)
   })
 
-  test('bytes cut anywhere are refused, not misread past their end', () => {
+  test('truncated input throws CorruptBytes', () => {
     fc.assert(
       fc.property(piece, fc.nat(), (one, at) => {
         const out = new ByteWriter()
@@ -75,7 +75,7 @@ describe('ByteWriter and ByteReader', () => {
     )
   })
 
-  test('any bytes at all give a value or CorruptBytes', () => {
+  test('arbitrary bytes decode to a value or throw CorruptBytes', () => {
     const types = ['u8', 'u32le', 'f64', 'varuint', 'ascii', 'utf8', 'lenBytes'] as const
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.constantFrom(...types), (bytes, type) => {
@@ -114,7 +114,7 @@ describe('ByteWriter and ByteReader', () => {
     for (const value of [-1, 0.5, 2 ** 53, Number.NaN]) expect(() => out.varuint(value)).toThrow(RangeError)
   })
 
-  test('a text that is known comes as that very string, any other as it is', () => {
+  test('asciiLike decodes a string whether or not it matches the expected one', () => {
     for (const known of ['', 'abc', 'abcd'.repeat(20)]) {
       for (const text of ['', 'abc', 'abd', 'ab', 'abcd', 'abcd'.repeat(20)]) {
         const out = new ByteWriter()
@@ -128,7 +128,7 @@ describe('ByteWriter and ByteReader', () => {
     expect(() => new ByteReader(new Uint8Array(0)).asciiLike('')).toThrow(CorruptBytes)
   })
 
-  test('copies that share buffers stay as they were, also long ones', () => {
+  test('copies in shared buffers do not overwrite each other', () => {
     const copies = new CopyBuffers(1024)
     const out = new ByteWriter()
     const made: Array<[Uint8Array, Uint8Array]> = []
@@ -141,7 +141,7 @@ describe('ByteWriter and ByteReader', () => {
     for (const [copy, expected] of made) expect(Buffer.compare(copy, expected)).toBe(0)
   })
 
-  test('ascii refuses what is not ASCII or too long, and writes nothing then', () => {
+  test('ascii rejects non-ASCII or oversized strings without writing', () => {
     const out = new ByteWriter()
     for (const text of ['é', '\u0100', `${'x'.repeat(30)}ÿ`, '😀'.repeat(20), 'x'.repeat(256)]) {
       expect(() => out.ascii(text)).toThrow(RangeError)
@@ -205,7 +205,7 @@ describe('ByteWriter and ByteReader', () => {
     expect(() => out.truncate(2)).toThrow(RangeError)
   })
 
-  test('lets a large buffer go once it is hardly used', () => {
+  test('releases a large buffer once it is mostly unused', () => {
     const out = new ByteWriter()
     out.bytes(new Uint8Array(20 << 20))
     out.reset()

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { Deque } from '../../src/lib/deque.ts'
 
 describe('Deque', () => {
-  test('does what an array does, in any order of calls', () => {
+  test('behaves like an array for any sequence of calls', () => {
     const call = fc.oneof(
       { weight: 3, arbitrary: fc.record({ call: fc.constant('push' as const), times: fc.nat(3000) }) },
       { weight: 3, arbitrary: fc.record({ call: fc.constant('shift' as const), times: fc.nat(3000) }) },
@@ -38,7 +38,7 @@ describe('Deque', () => {
     )
   })
 
-  test('refuses more than its max, and takes again after a shift', () => {
+  test('rejects items when full, and accepts them again after a shift', () => {
     const deque = new Deque<string>(2)
     expect([deque.push('a'), deque.push('b'), deque.push('c'), deque.unshift('c')]).toEqual([
       true,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { EarliestTimer } from '../../src/lib/earliest-timer.ts'
 
-test('rings once, at the earliest of what it was told, and says which that was', async () => {
+test('fires once at the earliest requested time, and passes that time to the callback', async () => {
   const clock = new VirtualClock()
   const rings: [number, number][] = []
   const earliestTimer = new EarliestTimer(clock, at => rings.push([at, clock.monotonic()]))

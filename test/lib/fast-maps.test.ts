@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { ChurnMap, HandleMap, LazyIndex, RecentMap } from '../../src/lib/fast-maps.ts'
 
 describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s', (_, Kind) => {
-  test('does what a Map does, in any order of calls', () => {
+  test('behaves like a Map for any sequence of calls', () => {
     const names = fc.constantFrom('get', 'get', 'has', 'set', 'set', 'set', 'delete', 'delete', 'clear')
     fc.assert(
       fc.property(fc.array(fc.tuple(names, fc.nat(4)), { maxLength: 60, size: 'max' }), calls => {
@@ -22,7 +22,7 @@ describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s
     )
   })
 
-  test('a loop that deletes most of a burst, and adds, sees each value once', () => {
+  test('iteration visits each value once despite deletes and inserts', () => {
     const map = new Kind<number, number>()
     for (let i = 0; i < 50_000; i++) map.set(i, i)
     let seen = 0
@@ -37,7 +37,7 @@ describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s
 })
 
 describe('HandleMap', () => {
-  test('does what a Map does, with handles that want the same place', () => {
+  test('behaves like a Map when handles collide', () => {
     const names = fc.constantFrom('get', 'has', 'set', 'set', 'set', 'set', 'delete', 'delete')
     const handles = fc.tuple(fc.nat(20), fc.constantFrom(0, 16, 64, 2 ** 32)).map(([low, high]) => low + high)
     fc.assert(
@@ -60,7 +60,7 @@ describe('HandleMap', () => {
     )
   })
 
-  test('holds more than it has places, and a loop passes over what goes meanwhile', () => {
+  test('holds more entries than slots, and iteration skips entries deleted meanwhile', () => {
     const map = new HandleMap<number>()
     for (let handle = 0; handle < 50_000; handle++) map.set(handle, handle)
     const seen = []
@@ -72,7 +72,7 @@ describe('HandleMap', () => {
   })
 })
 
-test('a LazyIndex finds what its list has, whenever it is first asked', () => {
+test('a LazyIndex matches its list regardless of when it is first queried', () => {
   const names = fc.constantFrom('get', 'add', 'add', 'add', 'delete', 'delete')
   fc.assert(
     fc.property(

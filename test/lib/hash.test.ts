@@ -18,11 +18,11 @@ describe('hash32', () => {
     ['aaa', 0x9747b28c, 0x283e0130],
     ['aa', 0x9747b28c, 0x5d211726],
     ['a', 0x9747b28c, 0x7fa09ea6],
-  ])('of "%s" with seed %d is the published one', (text, seed, hash) => {
+  ])('matches the published hash of "%s" with seed %d', (text, seed, hash) => {
     expect(hash32(text, seed)).toBe(hash)
   })
 
-  test('from a character on is that of the rest', () => {
+  test('hashing from an offset equals hashing the suffix', () => {
     fc.assert(
       fc.property(fc.string(), fc.string(), fc.integer(), (head, rest, seed) => {
         expect(hash32(head + rest, seed, head.length)).toBe(hash32(rest, seed))
@@ -32,7 +32,7 @@ describe('hash32', () => {
 })
 
 describe('rangeOf', () => {
-  test('is stable for ever', () => {
+  test('maps known IDs to fixed ranges', () => {
     expect(['report', 'a', 'order-17', '0192f0c1b2a3d4e5f6'].map(id => rangeOf(id, 256))).toEqual([
       252, 60, 3, 144,
     ])
@@ -41,7 +41,7 @@ describe('rangeOf', () => {
     ])
   })
 
-  test('lies in the ranges, and a range of 2n ranges lies in that of n', () => {
+  test('returns a valid range, and doubling the range count splits each range in two', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 0, max: 15 }), (id, log) => {
         const range = rangeOf(id, 2 ** log)
@@ -66,7 +66,8 @@ describe('rangeOf', () => {
     }
     const expected = count / 256
     const chiSquare = seen.reduce((sum, n) => sum + (n - expected) ** 2 / expected, 0)
-    // 255 degrees of freedom: the mean is 255, the deviation 22.6; 360 is passed by chance once in 70,000.
+    // With 255 degrees of freedom, the mean is 255 and the standard deviation 22.6. Uniform data exceeds 360 once in
+    // 70,000 trials.
     expect(chiSquare).toBeLessThan(360)
   })
 })

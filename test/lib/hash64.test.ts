@@ -19,7 +19,7 @@ describe('hash128', () => {
     ['I will not buy this record, it is scratched.', 0, 'a0a9683b25ac5e40d9af2895890dddf5'],
     ['The quick brown fox jumps over the lazy dog', 0, '2f1583c3ecee2c675d7bf66ce5e91d2c'],
     ['naïve — ☃', 0, '2014d6ffe9a2f86f59d6a04e0f39fcae'],
-  ])('of "%s" with seed %d is that of the reference', (text, seed, hex) => {
+  ])('matches the reference hash of "%s" with seed %d', (text, seed, hex) => {
     expect(hexOf(hash128(text, seed))).toBe(hex)
     expect(hash64Hex(text, seed)).toBe(hex.slice(0, 16))
   })
@@ -38,7 +38,7 @@ describe('hash128', () => {
 })
 
 describe('hash64', () => {
-  test('of a text is that of its UTF-8, wherever the bytes lie in their buffer', () => {
+  test('hashes a string like its UTF-8 bytes at any buffer offset', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'binary' }), fc.nat(5), fc.nat(), (text, offset, seed) => {
         const bytes = Buffer.from(text)
@@ -74,7 +74,7 @@ describe('hash64', () => {
           }
         }
       }
-      // The deviation of one cell is 0.8 %; six of them are passed by chance once in 500 million cells.
+      // A cell's standard deviation is 0.8%. One random cell in 500 million exceeds six deviations.
       let worst = 0
       for (const count of flips) worst = Math.max(worst, Math.abs(count / samples - 0.5))
       expect(worst).toBeLessThan(0.048)

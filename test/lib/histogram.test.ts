@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { Histogram } from '../../src/lib/histogram.ts'
 
 describe('Histogram', () => {
-  test('a percentile is within 2 % of the one of the sorted values', () => {
+  test('percentiles are within 2 percent of the exact value', () => {
     const values = fc.array(fc.double({ min: 0.001, max: 1e9, noNaN: true }), {
       minLength: 1,
       maxLength: 200,
@@ -20,7 +20,7 @@ describe('Histogram', () => {
     )
   })
 
-  test('takes 0 and what is beyond its buckets', () => {
+  test('accepts 0 and values beyond the last bucket', () => {
     const histogram = new Histogram()
     histogram.record(0)
     histogram.record(1e300)

@@ -29,7 +29,10 @@ function rangesOfGroups(seed: number | string, count: number): number[] {
   })
 }
 
-/** With 255 degrees of freedom: the mean is 255, the deviation 22.6; 360 is passed by chance once in 70,000. */
+/**
+ * With 255 degrees of freedom, the mean is 255 and the standard deviation 22.6. Uniform data exceeds 360 once in 70,000
+ * trials.
+ */
 function chiSquare(places: readonly number[]): number {
   const seen = new Array<number>(RANGES).fill(0)
   for (const place of places) seen[place] = (seen[place] as number) + 1
@@ -37,13 +40,13 @@ function chiSquare(places: readonly number[]): number {
   return seen.reduce((sum, n) => sum + (n - expected) ** 2 / expected, 0)
 }
 
-describe('a made id', () => {
+describe('a generated ID', () => {
   test('keeps the whole time when that has more than nine digits', () => {
     const late = Date.UTC(2100, 0, 1)
     expect(idsOf(1, () => late).next()).toMatch(new RegExp(`^${idHeadOf(late)}000_000`))
   })
 
-  test('has time, count, mark, group and caller, in this order', () => {
+  test('consists of time, counter, separator, group and caller', () => {
     const ids = idsOf(1)
     const [first, second, third] = madeOf(ids, 3) as [string, string, string]
     ids.endTurn()
@@ -72,11 +75,11 @@ describe('a made id', () => {
     expect([...made].sort()).toEqual(made)
   })
 
-  test('is another one than that of another caller at the same time', () => {
+  test("differs from another caller's ID at the same time", () => {
     expect(idsOf(1).next()).not.toBe(idsOf(2).next())
   })
 
-  test('goes on when all groups had their turn', () => {
+  test('still increases after the group counter wraps', () => {
     const ids = idsOf(3)
     const first = ids.next()
     for (let i = 1; i < 36 ** 3; i++) {
@@ -90,8 +93,8 @@ describe('a made id', () => {
   })
 })
 
-describe('the range of made ids', () => {
-  test('is one for each group: of one id, of two, and so on up to 32', () => {
+describe('the range of generated IDs', () => {
+  test('is shared within a group, and groups grow from 1 to 32 IDs', () => {
     const made = madeOf(idsOf(4), (31 * 32) / 2 + 3 * GROUP_IDS_MAX)
     const groups = [...Map.groupBy(made, id => id.slice(12)).values()]
     expect(groups.map(each => each.length)).toEqual([...Array.from({ length: 32 }, (_, i) => i + 1), 32, 32])
@@ -99,7 +102,7 @@ describe('the range of made ids', () => {
     expect(new Set(made.map(id => rangeOf(id, RANGES))).size).toBeGreaterThan(25)
   })
 
-  test('is one of 16 for a long list, or of more for a very long one; groups begin small after it', () => {
+  test('varies over at least 16 groups in a large batch, and groups restart small afterwards', () => {
     const ids = idsOf(4)
     const sizesOf = (length: number): number[] => {
       ids.beginList(length)
@@ -112,7 +115,7 @@ describe('the range of made ids', () => {
     expect(new Set(madeOf(ids, 6).map(id => id.slice(12))).size).toBe(3)
   })
 
-  test('is one for more and more of a flood of lists, but never for much of it; a list now and then is no flood', () => {
+  test('is shared by larger groups under sustained batches, while the load stays balanced', () => {
     let now = 1_800_000_000_000
     const ids = new IdGenerator(new Uint8Array(6), () => now)
     const listsOf = (count: number, everyMs: number) =>
@@ -135,7 +138,7 @@ describe('the range of made ids', () => {
     expect(listsOf(1, 10_000).map(groupsOf)).toEqual([16])
   })
 
-  test('is another one after each turn, and groups begin small again; a turn without ids uses none up', () => {
+  test('follows a new small group after each event-loop turn that generated IDs', () => {
     const ids = idsOf(5)
     const groups = [4, 0, 3].flatMap(count => {
       const made = madeOf(ids, count).map(id => id.slice(13, 16))
@@ -159,7 +162,7 @@ describe('the range of made ids', () => {
     ['a name of a user', 'daily-report_customers'],
     ['a run', '0mwzfgccv000_0005ewlky@1795810921000'],
     ['a follow-up', '0mwzfgccv000_0005ewlky@1795810921000/1'],
-  ])('is that of the whole id, if it is another one: %s', (_what, id) => {
+  ])('depends on the whole ID for other formats: %s', (_what, id) => {
     expect(rangePartOf(id)).toBe(0)
   })
 
@@ -172,7 +175,7 @@ describe('the range of made ids', () => {
     expect(chiSquare(places)).toBeLessThan(360)
   })
 
-  test('says nothing of that of the next group', () => {
+  test('is uncorrelated with the ranges of later groups', () => {
     for (let seed = 0; seed < 20; seed++) {
       const places = rangesOfGroups(seed, 36 ** 3)
       for (const apart of [1, 2, 36]) {
@@ -183,10 +186,10 @@ describe('the range of made ids', () => {
   })
 })
 
-describe('an id that is to be near', () => {
+describe('an ID generated for a locally owned range', () => {
   const isNear = (id: string): boolean => rangeOf(id, RANGES) % 8 === 3
 
-  test('is in a near range, and one after the other share it, for a while', () => {
+  test('falls in an owned range, which consecutive IDs share for a limited time', () => {
     let now = NOW
     const ids = idsOf(6, () => now)
     ids.setNear(isNear)
@@ -201,7 +204,7 @@ describe('an id that is to be near', () => {
     expect(ids.nextNear().slice(12)).not.toBe(made.at(-1)?.slice(12))
   })
 
-  test('is unique among all, and sorts by time with them', () => {
+  test('is unique and time-ordered among ordinary IDs', () => {
     const ids = idsOf(7)
     ids.setNear(isNear)
     const made = Array.from({ length: 1000 }, (_, i) => (i % 3 === 0 ? ids.nextNear() : ids.next()))

@@ -47,12 +47,12 @@ const { value } = fc.letrec(tie => ({
     letters,
     fc.array(tie('value'), { maxLength: 5 }),
     fc.dictionary(fc.constantFrom(...NAMES), tie('value')),
-    // Its names can't be listed.
+    // An object whose properties are inherited.
     fc.dictionary(fc.constantFrom(...NAMES), tie('value')).map(inherited => Object.create(inherited)),
   ),
 }))
 
-test('it allows what a checker of the whole standard allows, and else says where the fault is', () => {
+test('the validator agrees with a full JSON Schema validator, and reports errors for invalid values', () => {
   let allowed = 0
   fc.assert(
     fc.property(schema, value, (schema, value) => {
@@ -67,7 +67,7 @@ test('it allows what a checker of the whole standard allows, and else says where
   expect(allowed).toBeGreaterThan(500)
 })
 
-test('a fault is told with its place, and unknown names together', () => {
+test('an error includes its path and groups unknown properties', () => {
   const { complaints } = compile(
     Type.Object(
       { list: Type.Array(Type.Union([Type.Integer(), Type.Object({}, { additionalProperties: false })])) },

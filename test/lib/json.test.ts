@@ -4,7 +4,7 @@ import { isCarillonError } from '../../src/errors.ts'
 import { readJson } from '../../src/lib/json.ts'
 import { cpuMsOf } from '../support/cpu-time.ts'
 
-describe('JSON that others have written', () => {
+describe('parsing external JSON', () => {
   test.each([
     '0',
     '-0',
@@ -27,14 +27,14 @@ describe('JSON that others have written', () => {
     '"card 1234567890123456789, 1e999"',
     '"\\"1234567890123456789"',
     '{"1234567890123456789":[1e2]}',
-  ])('%s is taken', text => {
+  ])('accepts %s', text => {
     expect(readJson(text, 'it')).toEqual(JSON.parse(text))
   })
 
   test.each([
     ['1234567890123456789', 'it', '1234567890123456800'],
     ['-9007199254740993', 'it', '-9007199254740992'],
-    // Python writes 2 ** 60 so, and would get 1152921504606847000 back.
+    // Python writes 2 ** 60 like this, and would get 1152921504606847000 back.
     ['1152921504606846976', 'it', '1152921504606847000'],
     ['0.12345678901234567890', 'it', '0.12345678901234568'],
     ['1e400', 'it', 'Infinity'],
@@ -42,7 +42,7 @@ describe('JSON that others have written', () => {
     ['{"payload": {"chat": 1234567890123456789}}', 'payload.chat', '1234567890123456800'],
     ['[{"id":1},\n{"ids":[1,12345678901234567,3]}]', '[1].ids[1]', '12345678901234568'],
     ['["12345678901234567 ",\t12345678901234567\r\n]', '[1]', '12345678901234568'],
-  ])('%s is refused, with the path and what it would become', (text, field, become) => {
+  ])('rejects %s, reporting the path and the rounded value', (text, field, become) => {
     expect(() => readJson(text, 'it')).toThrow(
       expect.objectContaining({
         code: 'INVALID',
@@ -52,7 +52,7 @@ describe('JSON that others have written', () => {
     )
   })
 
-  test('a value that is no JSON is refused under its name', () => {
+  test('rejects invalid JSON and names the input', () => {
     expect(() => readJson('{to: 1}', 'the body')).toThrow(
       expect.objectContaining({
         code: 'INVALID',
@@ -62,7 +62,7 @@ describe('JSON that others have written', () => {
     )
   })
 
-  test('a whole number comes as it was written, or not at all', () => {
+  test('an integer is either preserved exactly or rejected', () => {
     fc.assert(
       fc.property(fc.bigInt({ min: -(10n ** 25n), max: 10n ** 25n }), fc.jsonValue(), (number, beside) => {
         const text = `{"a": ${JSON.stringify(beside)}, "n" :[ ${number}]}`
@@ -79,7 +79,7 @@ describe('JSON that others have written', () => {
     )
   })
 
-  test('JSON.stringify gives texts that are always taken', () => {
+  test('accepts any output of JSON.stringify', () => {
     fc.assert(
       fc.property(fc.jsonValue(), value => {
         const text = JSON.stringify(value)
@@ -96,7 +96,7 @@ describe('JSON that others have written', () => {
       'what looks like numbers within a text',
       (zeros: string) => `{"a":"${zeros.replaceAll('0', ', 1e5')}","b":1${zeros}}`,
     ],
-  ])('a long text is read or refused in little time: %s', (_, textOf) => {
+  ])('rejects a long input quickly: %s', (_, textOf) => {
     const text = textOf('0'.repeat(200_000))
     const read = (): void =>
       expect(() => readJson(text, 'it')).toThrow(/would become .* as a JavaScript number/)

@@ -9,7 +9,7 @@ const f64Key = (value: number): Uint8Array => {
 }
 
 describe('keys', () => {
-  test('f64 keeps order and value, instants before 1970 and infinities too', () => {
+  test('f64 keys preserve order and value, including negative timestamps and infinities', () => {
     const number = fc.oneof(
       fc.double({ noNaN: true }),
       fc.integer({ min: -8.64e15, max: 8.64e15 }),
@@ -28,7 +28,7 @@ describe('keys', () => {
     expect(() => getF64(new Uint8Array(8), 1)).toThrow(CorruptBytes)
   })
 
-  test('puts follow each other at the position they return', () => {
+  test('putF64 returns the offset for the next write', () => {
     const out = new Uint8Array(17)
     expect(putF64(out, putF64(out, 1, -5), 7)).toBe(17)
     expect([getF64(out, 1), getF64(out, 9)]).toEqual([-5, 7])

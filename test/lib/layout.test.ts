@@ -1,4 +1,7 @@
-/** Layouts are drawn at random, with values for them: what is written is read, and other bytes end in CorruptBytes or in a value of the layout. */
+/**
+ * Property tests with random layouts. Values must round-trip, and other bytes must decode to a valid value or throw
+ * CorruptBytes.
+ */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -95,7 +98,7 @@ const { drawn } = fc.letrec<{ drawn: Drawn }>(tie => ({
   ),
 }))
 
-test('a layout reads what it wrote, and no beginning of that', () => {
+test('a layout round-trips values and rejects truncated or trailing bytes', () => {
   const cases = drawn.chain(([layout, values]) => fc.tuple(fc.constant(layout), values, fc.nat()))
   fc.assert(
     fc.property(cases, ([layout, value, cut]) => {
@@ -108,7 +111,7 @@ test('a layout reads what it wrote, and no beginning of that', () => {
   )
 })
 
-test('other bytes are corrupt, or the only bytes of a value', () => {
+test('mutated bytes are either rejected or the canonical encoding of a value', () => {
   const cases = drawn.chain(([layout, values]) =>
     fc.tuple(fc.constant(layout), badBytes(values.map(value => encode(layout, value)))),
   )
@@ -125,7 +128,7 @@ test('other bytes are corrupt, or the only bytes of a value', () => {
   expect(read).toBeGreaterThan(200)
 })
 
-test('a limit holds for the reader, and a writer keeps to it only if it clips', () => {
+test('decoding enforces limits, and encoding applies them only with clipped()', () => {
   const short = list(u8, 2)
   expect(decode(short, encode(short, [1, 2]))).toEqual([1, 2])
   expect(() => decode(short, encode(short, [1, 2, 3]))).toThrow('a list of 3 exceeds the limit of 2')
@@ -139,11 +142,11 @@ test('a limit holds for the reader, and a writer keeps to it only if it clips', 
   expect(() => decode(flags({ a: 1, b: 2 }), Uint8Array.of(4))).toThrow(CorruptBytes)
 })
 
-test('a count far beyond the bytes ends with them', () => {
+test('a list length far beyond the input throws CorruptBytes', () => {
   expect(() => decode(list(u8, 2 ** 50), encode(varuint, 2 ** 50))).toThrow(CorruptBytes)
 })
 
-test('a case is written as its position, or as its tag', () => {
+test('a union variant is encoded as its index or its explicit tag', () => {
   const cases = { a: {}, b: { n: u8 } }
   expect([...encode(union('type', cases), { type: 'b', n: 9 })]).toEqual([1, 9])
   const tagged = union('type', cases, { tags: { a: 1, b: 255 } })
@@ -151,14 +154,14 @@ test('a case is written as its position, or as its tag', () => {
   expect(() => decode(tagged, Uint8Array.of(0))).toThrow('an unknown type: 0')
 })
 
-test('bytes are copied out of a Buffer, but for the rest', () => {
+test('decoding copies byte fields, except for rest', () => {
   const frame = Buffer.of(1, 1, 2, 2, 3)
   const value = decode(struct({ a: bytes(1), b: lenBytes(1), ok: isOne, c: rest }), frame)
   frame.fill(0)
   expect([[...value.a], [...value.b], value.ok, [...value.c]]).toEqual([[1], [2], false, [0]])
 })
 
-test('a writer that throws leaves nothing for the next value', () => {
+test('a failed encode does not affect the next one', () => {
   expect(() => encode(struct({ n: u8, id: hex(1) }), { n: 1, id: 'no hex' })).toThrow(RangeError)
   expect([...encode(u8, 5)]).toEqual([5])
 })

@@ -22,11 +22,11 @@ test.each([
   [{ e: null }, { a: 1 }, { e: null, a: 1 }],
   [[1, 2], { a: 'b', c: null }, { a: 'b' }],
   [{}, { a: { bb: { ccc: null } } }, { a: { bb: {} } }],
-])('%j with %j is %j', (target, patch, result) => {
+])('%j patched with %j gives %j', (target, patch, result) => {
   expect(mergePatched(target, patch)).toEqual(result)
 })
 
-test('a field that is called __proto__ is a field', () => {
+test('__proto__ is treated as an ordinary field', () => {
   const merged = mergePatched({}, JSON.parse('{"__proto__":{"admin":true}}')) as { admin?: boolean }
   expect(merged.admin).toBeUndefined()
   expect(JSON.stringify(merged)).toBe('{"__proto__":{"admin":true}}')

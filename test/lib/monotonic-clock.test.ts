@@ -27,7 +27,7 @@ class Machine {
   }
 }
 
-test('time goes on while the machine is suspended, and a step of the wall clock is no time', () => {
+test('the clock counts suspended time and ignores wall clock steps', () => {
   for (const grainMs of [10, 1000]) {
     const machine = new Machine()
     machine.grainMs = grainMs

@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest'
 import { isCarillonError } from '../../src/errors.ts'
 import { textOfBytes } from '../../src/lib/text.ts'
 
-describe('text from outside', () => {
-  test('comes as it was written, without a byte order mark before it', () => {
+describe('decoding external text', () => {
+  test('preserves UTF-8 and strips a leading byte order mark', () => {
     expect(textOfBytes(Buffer.from('M\u00fcller \ud83d\ude80\r\n'), 'it')).toBe(
       'M\u00fcller \ud83d\ude80\r\n',
     )
@@ -22,7 +22,7 @@ describe('text from outside', () => {
     ['UTF-16 with a mark', Buffer.from('\ufeff{"a":1}', 'utf16le'), 'UTF-16'],
     ['UTF-16 without one', Buffer.from('{"a":1}', 'utf16le'), 'UTF-16'],
     ['UTF-16 the other way round', Buffer.from('\ufeff{"a":1}', 'utf16le').swap16(), 'UTF-16'],
-  ])('in %s is refused, with the place', (_, bytes, why) => {
+  ])('rejects %s with the cause or position', (_, bytes, why) => {
     expect(() => textOfBytes(bytes, 'the payload file p.json')).toThrow(
       expect.objectContaining({
         code: 'INVALID',
@@ -34,7 +34,7 @@ describe('text from outside', () => {
     )
   })
 
-  test('is never changed in silence', () => {
+  test('never alters the input silently', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 12 }), bytes => {
         let text: string

@@ -3,7 +3,7 @@ import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { LongPolls } from '../../src/lib/long-poll.ts'
 import { backoffMs, sleep, tryAgain, waitUntil } from '../../src/lib/try-again.ts'
 
-/** How the promise ends, and how much later. */
+/** Returns the promise's value or error message, and the elapsed virtual time. */
 async function timed(begin: (clock: VirtualClock) => Promise<unknown>): Promise<[unknown, number]> {
   const clock = new VirtualClock()
   const from = clock.monotonic()
@@ -14,7 +14,7 @@ async function timed(begin: (clock: VirtualClock) => Promise<unknown>): Promise<
   return ended
 }
 
-test('pauses double up to the longest, and chance takes up to half off', () => {
+test('backoff doubles up to the maximum, and jitter subtracts up to half', () => {
   const backoff = { firstMs: 100, mostMs: 500 }
   expect([0, 1, 2, 3, 5000].map(pauses => backoffMs(backoff, pauses))).toEqual([100, 200, 400, 500, 500])
   expect([0, 0.5].map(chance => backoffMs(backoff, 1, chance))).toEqual([100, 150])
@@ -31,14 +31,14 @@ test('a sleep ends at its time, or when its signal aborts', async () => {
   expect(await aborted).toEqual([undefined, 50])
 })
 
-test('a wait ends at the first look that finds it done, and never after its time', async () => {
+test('waitUntil ends at the first successful poll or at the timeout', async () => {
   let looks = 0
   const patience = { pauseMs: 100, forMs: 250 }
   expect(await timed(clock => waitUntil(clock, () => ++looks === 2, patience))).toEqual([undefined, 100])
   expect(await timed(clock => waitUntil(clock, async () => false, patience))).toEqual([undefined, 250])
 })
 
-test('work is tried again while its error may pass and there is time, which is told once', async () => {
+test('transient errors are retried until the timeout, and only the first is reported', async () => {
   const told: string[] = []
   const failing = (errors: string[]) =>
     timed(clock =>
@@ -54,7 +54,7 @@ test('work is tried again while its error may pass and there is time, which is t
   expect(told).toEqual(['a', 'c'])
 })
 
-test('a long poll is answered once: at news of its own, or when its time is over, after 5 s at most', async () => {
+test('a long poll ends on a matching event or at its timeout, capped at 5 s', async () => {
   const polled = (waitMs: number, news: string) =>
     timed(clock => {
       const polls = new LongPolls<string>(clock)

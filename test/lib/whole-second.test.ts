@@ -7,11 +7,11 @@ describe('wholeSecondWithin', () => {
     expect([1234.5, 1700, 1990].map(now => wholeSecondWithin(1000, now))).toEqual([2000, 2000, 2000])
   })
 
-  test('a timer that fires a little early or late does not make a look more', () => {
+  test('a slightly early or late timer does not cause an extra check', () => {
     expect([1999.2, 2000, 2008].map(now => wholeSecondWithin(1000, now))).toEqual([3000, 3000, 3000])
   })
 
-  test('within less than a second there may be none', () => {
+  test('returns the deadline if no whole second falls before it', () => {
     expect(wholeSecondWithin(100, 2500)).toBe(2600)
     expect(wholeSecondWithin(100, 2950)).toBe(3000)
   })

@@ -94,7 +94,7 @@ const anyBytes = fc.oneof(
 )
 
 describe('a change', () => {
-  test('that creates says the whole register, and its definition with the bytes of its user', () => {
+  test('encodes the task state and the original definition bytes on creation', () => {
     fc.assert(
       fc.property(record, made => {
         const change = read(written(out => writeCreated(out, made)))
@@ -120,7 +120,7 @@ describe('a change', () => {
     )
   })
 
-  test('that updates says of the record what it names, and nothing else', () => {
+  test('encodes only the selected fields on update', () => {
     fc.assert(
       fc.property(record, update, (changed, parts) => {
         const { rev, hlc, actor, paused, pausedVersion, cancelVersion, next, fired, lastAt, closed } = changed
@@ -148,7 +148,7 @@ describe('a change', () => {
     )
   })
 
-  test('that ends a task at its first run has the bytes of an update', () => {
+  test('has the same bytes from writeEnded as from writeUpdate', () => {
     fc.assert(
       fc.property(record, versionedRun, (ended, last) => {
         const long = written(out => update0(out, ended, { runs: [last], dropped: true }))
@@ -158,7 +158,7 @@ describe('a change', () => {
     )
   })
 
-  test('of a first version says nothing of it, if it is of its actor or can be no other', () => {
+  test('omits a first version that the writer or a generated ID implies', () => {
     const end = runOf(2000, { state: 'completed', attempt: 1 })
     const length = (parts: Partial<TaskRecord>, isGenerated = false): number => {
       const ended = Object.assign(recordOf(definitionOf({ isGenerated: isGenerated })), parts)
@@ -171,8 +171,8 @@ describe('a change', () => {
     expect(length({ rev: 2, actor: 1 }, true) - plain).toBe(17)
   })
 
-  // The bytes lie on disks: another version must read them as they are.
-  test('has these bytes', () => {
+  // This format is stored on disk, so other releases must be able to read it.
+  test('keeps its stored byte format', () => {
     const one = recordOf(definitionOf(), 1)
     const hex = (write: (out: ByteWriter) => void): string => Buffer.from(written(write)).toString('hex')
     const definition = Buffer.from(definitionBytes({ ...PLAIN }, 7)).toString('hex')
@@ -206,7 +206,7 @@ describe('a change', () => {
   })
 })
 
-test('the head of a change, read alone, is about the task that the whole is about', () => {
+test('decoding only the header of a change gives the same task ID', () => {
   fc.assert(
     fc.property(anyBytes, bytes => {
       const { id } = read(bytes)
@@ -226,7 +226,7 @@ describe('readChange', () => {
     expect(() => read(bytes)).toThrow(why)
   })
 
-  test('a register that is none is corrupt', () => {
+  test('rejects an unknown register', () => {
     const record = recordOf()
     record.setPaused(true, 1, 0)
     const bytes = written(out => update0(out, record, { register: 'paused' }))
@@ -249,8 +249,8 @@ describe('readChange', () => {
   })
 
   test.each([
-    ['a state that is none', (bytes: Uint8Array) => bytes.set([10], 15), /unknown state/],
-    ['a manual state that is none', (bytes: Uint8Array) => bytes.set([128 + 10], 15), /unknown state/],
+    ['an unknown state', (bytes: Uint8Array) => bytes.set([10], 15), /unknown state/],
+    ['an unknown manual state', (bytes: Uint8Array) => bytes.set([128 + 10], 15), /unknown state/],
     [
       'an instant that is not finite',
       (bytes: Uint8Array) => bytes.set([0xf0, 0x7f], 22),
@@ -263,7 +263,7 @@ describe('readChange', () => {
     expect(() => read(bytes)).toThrow(why)
   })
 
-  test('times that are no numbers are corrupt, those without end are not', () => {
+  test('rejects NaN timestamps', () => {
     for (const field of ['next', 'lastAt', 'closed'] as const) {
       const bytes = written(out =>
         update0(out, Object.assign(recordOf(), { [field]: Number.NaN }), { times: true }),
@@ -272,7 +272,7 @@ describe('readChange', () => {
     }
   })
 
-  test('is corrupt wherever it is cut', () => {
+  test('rejects a change truncated at any byte', () => {
     const recurring = recordOf(definitionOf({ schedule: EVERY_SECOND, payload: '[1,2]' }))
     recurring.cancel(1, 0)
     const all: Update = {
@@ -289,7 +289,7 @@ describe('readChange', () => {
     }
   })
 
-  test('a number of runs that lies costs neither memory nor time', () => {
+  test('rejects an inflated run count without allocating the runs', () => {
     let made = 0
     const make = (at: number, manual: boolean): Run => {
       made++
@@ -305,7 +305,7 @@ describe('readChange', () => {
     expect(made).toBeLessThan(10)
   })
 
-  test('any bytes at all give a change or CorruptBytes', () => {
+  test('arbitrary bytes decode to a change or throw CorruptBytes', () => {
     let decoded = 0
     fc.assert(
       fc.property(badBytes(anyBytes), bytes => {
@@ -320,7 +320,7 @@ describe('readChange', () => {
     expect(decoded).toBeGreaterThan(100)
   })
 
-  test('ids keep to ASCII on their way', () => {
+  test('ASCII task IDs round-trip', () => {
     fc.assert(
       fc.property(name(255), id => {
         expect(read(written(out => update0(out, recordOf(definitionOf({ id })), {}))).id).toBe(id)

@@ -19,7 +19,7 @@ import {
 
 const read = (bytes: Uint8Array): Definition => new Definition(new ByteReader(bytes), bytes.length)
 
-/** A one-shot without options: its bytes by hand, so that each part can be corrupted. */
+/** Encodes a minimal one-shot definition manually, so that tests can corrupt each field. */
 function byHand(parts: { format?: number; flags?: number; at?: number; rest?: (out: ByteWriter) => void }) {
   const out = new ByteWriter()
   out.u8(parts.format ?? 1)
@@ -35,13 +35,13 @@ function byHand(parts: { format?: number; flags?: number; at?: number; rest?: (o
 }
 
 describe('Definition', () => {
-  test('stays as it is when it is copied without its payload, also where its bytes came from a socket', () => {
+  test('withoutPayload does not mutate a source Buffer', () => {
     const bytes = Buffer.from(definitionBytes({ ...PLAIN, payload: '"kept"' }, 1))
     const short = read(withoutPayload(read(bytes)))
     expect([short.hasPayload, read(bytes).hasPayload]).toEqual([false, true])
   })
 
-  test('reads every field that it wrote', () => {
+  test('round-trips every field', () => {
     fc.assert(
       fc.property(definitionInput, fc.maxSafeNat(), (input, n) => {
         const definition = read(definitionBytes(input, n))
@@ -69,7 +69,7 @@ describe('Definition', () => {
     )
   })
 
-  test('is read from the middle of a frame, and leaves the reader behind it', () => {
+  test('decodes from the middle of a frame and advances the reader', () => {
     fc.assert(
       fc.property(fc.array(definitionInput, { maxLength: 5 }), inputs => {
         const out = new ByteWriter()
@@ -95,8 +95,8 @@ describe('Definition', () => {
     )
   })
 
-  // The bytes lie on disks: another version must read them as they are.
-  test('has these bytes in format 1', () => {
+  // This format is stored on disk, so other releases must be able to read it.
+  test('keeps the stored bytes of format 1', () => {
     const oneShot = definitionBytes(
       {
         id: 'a',
@@ -124,7 +124,7 @@ describe('Definition', () => {
     expect(Buffer.from(keyed.source.subarray(32, 34)).toString('hex')).toBe('397b')
   })
 
-  test('equal policies and schedules are one object for all readers', () => {
+  test('equal policies and schedules share one object', () => {
     const a = definitionOf({ id: 'a', policyText: '{"priority":3}', schedule: EVERY_SECOND })
     const b = definitionOf({ id: 'b', policyText: '{"priority":3}', schedule: { ...EVERY_SECOND } })
     expect(a.policy).toBe(b.policy)
@@ -146,8 +146,8 @@ describe('Definition', () => {
 
   test.each([
     ['of an unknown format', byHand({ format: 3 }), /format 3/],
-    ['at an instant that is none', byHand({ at: Number.NaN }), /timestamp NaN/],
-    ['at no instant', byHand({ at: Number.POSITIVE_INFINITY }), /timestamp Infinity/],
+    ['with a NaN timestamp', byHand({ at: Number.NaN }), /timestamp NaN/],
+    ['with an infinite timestamp', byHand({ at: Number.POSITIVE_INFINITY }), /timestamp Infinity/],
     [
       'with a payload that it does not announce',
       byHand({ rest: out => out.u8(1) }),
@@ -167,27 +167,27 @@ describe('Definition', () => {
       /UTF-8/,
     ],
     ['that ends too soon', byHand({}).subarray(0, 39), /but the data ends/],
-  ])('one %s is corrupt', (_, bytes, why) => {
+  ])('rejects a definition %s', (_, bytes, why) => {
     expect(() => read(bytes)).toThrow(CorruptBytes)
     expect(() => read(bytes)).toThrow(why)
   })
 
-  test('a schedule that is not JSON is found when it is asked for', () => {
+  test('invalid schedule JSON throws on first access', () => {
     const definition = read(byHand({ flags: 2, rest: out => out.utf8('[') }))
     expect(() => definition.schedule).toThrow(CorruptBytes)
   })
 
-  test('a length that lies is corrupt before anything is read', () => {
+  test('rejects an incorrect length', () => {
     const bytes = definitionBytes(PLAIN)
     for (const length of [bytes.length + 1, DEFINITION_BYTES_MAX + 1, 2 ** 50]) {
       expect(() => readDefinition(new ByteReader(bytes), length)).toThrow(CorruptBytes)
     }
-    // Its fields reach into what follows it.
+    // The definition's fields extend past the declared length.
     const two = Buffer.concat([bytes, bytes])
     expect(() => readDefinition(new ByteReader(two), bytes.length - 1)).toThrow(/longer than its frame/)
   })
 
-  test('a definition without a payload is corrupt wherever it is cut', () => {
+  test('rejects a definition without a payload that is truncated at any byte', () => {
     const bytes = definitionBytes({
       ...PLAIN,
       keyTtlMs: 500,
@@ -199,7 +199,7 @@ describe('Definition', () => {
     }
   })
 
-  test('any bytes at all give a definition or CorruptBytes', () => {
+  test('arbitrary bytes decode to a definition or throw CorruptBytes', () => {
     let decoded = 0
     fc.assert(
       fc.property(badBytes(definitionInput.map(input => definitionBytes(input))), bytes => {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { handlerLimitOf, isHandlerLimit, rateText, strictest } from '../../../src/model/task/limits.ts'
 
-test('a limit is for all runs of a handler, for those of each tenant, or both', () => {
+test('a limit applies per handler, per tenant, or both', () => {
   expect(handlerLimitOf({ concurrency: 5 })).toEqual({ all: { concurrency: 5 } })
   expect(handlerLimitOf({ rate: '100/m', per: 'tenant' })).toEqual({
     tenant: { rate: { max: 100, periodMs: 60_000 } },
@@ -12,7 +12,7 @@ test('a limit is for all runs of a handler, for those of each tenant, or both', 
   })
 })
 
-test('a rate is a number and a period, in the ways in which people write them', () => {
+test('rates parse in common notations and round-trip', () => {
   for (const [text, max, periodMs] of [
     ['10/s', 10, 1000],
     ['10 / sec', 10, 1000],
@@ -26,7 +26,7 @@ test('a rate is a number and a period, in the ways in which people write them', 
   }
 })
 
-test('what is no limit is refused, with what it may be', () => {
+test('an invalid limit is rejected with the field name', () => {
   for (const [limit, field] of [
     [{}, 'limit'],
     [5, 'limit'],
@@ -46,7 +46,7 @@ test('what is no limit is refused, with what it may be', () => {
     expect(() => handlerLimitOf(limit), JSON.stringify(limit)).toThrow(expect.objectContaining({ field }))
 })
 
-test('the strictest of several holds, part by part', () => {
+test('combining limits takes the strictest value of each field', () => {
   const limits = [
     { concurrency: 5, rate: '100/m' },
     { concurrency: 3, rate: '2/s' },
@@ -59,7 +59,7 @@ test('the strictest of several holds, part by part', () => {
   expect(strictest([])).toBeUndefined()
 })
 
-test('what comes from another process is looked at', () => {
+test('isHandlerLimit validates limits received from another process', () => {
   for (const limit of [{}, { all: { concurrency: 1 } }, { tenant: { rate: { max: 1, periodMs: 100 } } }])
     expect(isHandlerLimit(limit)).toBe(true)
   for (const limit of [null, 1, { all: 1 }, { all: { concurrency: 0 } }, { tenant: { rate: { max: 1 } } }])

@@ -1,6 +1,6 @@
 /**
- * The rules of merging: the same changes give the same record in every order, those of one actor in that of
- * their dots.
+ * Tests that the same changes merge to the same record in any order, provided that each actor's changes arrive in
+ * sequence.
  */
 
 import fc from 'fast-check'
@@ -16,7 +16,7 @@ import { Steps } from '../../../src/model/task/steps.ts'
 import { BY_NUMBER, meshFence, type Version } from '../../../src/model/task/versions.ts'
 import { definitionOf, EVERY_SECOND, recordOf, runOf, runs } from '../../support/tasks.ts'
 
-/** A change as in a journal. */
+/** A journal entry. */
 interface Entry {
   readonly actor: number
   readonly n: number
@@ -66,7 +66,7 @@ const paused = (actor: number, n: number, parts: Parts): Entry =>
   updated(actor, n, { paused: true, ...parts }, { register: 'paused' })
 const cancelled = (actor: number, n: number, parts: Parts): Entry =>
   updated(actor, n, parts, { register: 'cancelled' })
-/** `parts` may have another version than the creator's. */
+/** An update of the schedule position. `parts` can select a version other than the creator's. */
 const timed = (actor: number, n: number, parts: Parts): Entry => updated(actor, n, parts, { times: true })
 const ran = (actor: number, n: number, list: readonly Run[], parts?: Parts): Entry =>
   updated(actor, n, parts ?? {}, {
@@ -113,7 +113,7 @@ function kept(record: TaskRecord): object {
   }
 }
 
-/** The same streams, each in its order, interleaved in two ways. */
+/** Interleaves the streams as `picks` dictates, keeping the order within each stream. */
 function woven(streams: readonly (readonly Entry[])[], picks: readonly number[]): Entry[] {
   const rest = streams.map(stream => [...stream])
   const list: Entry[] = []
@@ -126,7 +126,7 @@ function woven(streams: readonly (readonly Entry[])[], picks: readonly number[])
 
 const picks = fc.array(fc.nat(5), { maxLength: 40 })
 
-describe('the definition', () => {
+describe('merging definitions', () => {
   test.each<[string, Parts, number, Parts, number]>([
     ['the greater rev', { rev: 3, hlc: 1 }, 1, { rev: 2, hlc: 9 }, 2],
     ['of equal revs the greater hlc', { rev: 2, hlc: 9 }, 1, { rev: 2, hlc: 8 }, 2],
@@ -146,7 +146,7 @@ describe('the definition', () => {
     }
   })
 
-  test('of any number of writers the greatest version is left, whatever the order', () => {
+  test('concurrent replacements converge in any order', () => {
     const version = fc.record({ rev: fc.integer({ min: 2, max: 4 }), hlc: fc.nat(3), next: fc.nat(9000) })
     const streams = fc.array(fc.array(version, { maxLength: 4 }), { minLength: 1, maxLength: 4 })
     fc.assert(
@@ -161,7 +161,7 @@ describe('the definition', () => {
     )
   })
 
-  test('a replacement begins anew, and keeps the runs that are open', () => {
+  test('a replacement resets the schedule position and keeps open runs', () => {
     const before = fold([
       made(0, 1),
       ran(0, 2, [runOf(2000, { state: 'running', attempt: 1 })], { next: 9000, lastAt: 8000, fired: 7 }),
@@ -178,8 +178,8 @@ describe('the definition', () => {
     expect(after.runs.map(each => each.state)).toEqual(['running'])
   })
 
-  // Found by this suite: lastAt went to 8000, and the instant at 3000 never came.
-  test('a late change of a run of before does not pass over the instants of a replacement', () => {
+  // If `lastAt` advanced to 8000, the occurrence at 3000 would never fire.
+  test("a late change to an old run does not skip the replacement's occurrences", () => {
     const record = fold([
       made(0, 1),
       made(0, 2, { rev: 2, next: 3000 }),
@@ -188,7 +188,7 @@ describe('the definition', () => {
     expect(record).toMatchObject({ lastAt: NOT_YET, nextAt: 3000, closed: NOT_YET })
   })
 
-  test('that came to two owners is one, if the library made its id', () => {
+  test('a task with a generated ID that two owners create is one task', () => {
     const one = made(1, 1, { isGenerated: true, hlc: 1, actor: 1 })
     const again = made(2, 1, { isGenerated: true, hlc: 2, actor: 2 })
     const ended = updated(1, 2, { isGenerated: true, actor: 1 }, { times: true, dropped: true })
@@ -198,7 +198,7 @@ describe('the definition', () => {
       [again, one, ended],
     ])
       expect(fold(order)).toMatchObject({ hlc: 2, actor: 2, ended: true })
-    // Found by the simulator of meshes: a copy of the one that had ended left the other alive.
+    // Merging whole records must also end the task for both owners.
     const runs = [runOf(2000, { state: 'completed', attempt: 1 })]
     const ran1 = updated(
       1,
@@ -218,7 +218,7 @@ describe('the definition', () => {
 })
 
 describe('pause and cancel', () => {
-  test('are registers of their own: each of what comes at once holds', () => {
+  test('a concurrent pause does not override a replacement', () => {
     const both = [made(1, 1, { rev: 2, hlc: 5, request: 70, next: 5000 }), paused(2, 1, { hlc: 9 })]
     for (const order of [both, [...both].reverse()]) {
       const record = fold(order, fold([made(FOUNDER, 1)]))
@@ -227,7 +227,7 @@ describe('pause and cancel', () => {
     }
   })
 
-  test('the greater version says whether it is paused', () => {
+  test('the higher version decides the paused state', () => {
     const record = fold([made(FOUNDER, 1), paused(FOUNDER, 2, { rev: 1, hlc: 3 })])
     expect(fold([paused(1, 1, { rev: 1, hlc: 2, paused: false })], record).paused).toBe(true)
     expect(fold([paused(1, 2, { rev: 2, hlc: 1, paused: false })], record).paused).toBe(false)
@@ -236,7 +236,7 @@ describe('pause and cancel', () => {
   test.each([
     ['above', { rev: 2, hlc: 9 }, 'dropped'],
     ['below', { rev: 2, hlc: 4 }, 'record'],
-  ])('a cancel %s a replacement: the same in either order', (_, version, kind) => {
+  ])("a cancel whose version is %s a replacement's merges the same in any order", (_, version, kind) => {
     const replaced = made(1, 1, { rev: 2, hlc: 5, next: 5000 })
     const cancel = updated(2, 1, { actor: FOUNDER }, { runs: [], dropped: true })
     const mark = cancelled(2, 2, { ...version })
@@ -253,10 +253,10 @@ describe('pause and cancel', () => {
   })
 })
 
-describe('the life', () => {
+describe('task generations', () => {
   const completed = runOf(2000, { state: 'completed', attempt: 1 })
 
-  test('a new one knows nothing of the one before, though the order be another', () => {
+  test('a new generation inherits no state from the previous one, in any order', () => {
     const old = [
       made(1, 1, { life: 1000 }),
       ran(1, 2, [completed], { life: 1000, lastAt: 2000, next: NEVER }),
@@ -277,20 +277,20 @@ describe('the life', () => {
     }
   })
 
-  test('the end of an earlier one does not end it', () => {
+  test('ending an earlier generation does not end the current one', () => {
     const record = fold([made(1, 1, { life: 1001 })])
     expect(apply(record, dropped(2, 5, { life: 1000 }))).toEqual({ kind: 'none' })
     expect(apply(record, dropped(1, 5, { life: 1001, actor: 1 })).kind).toBe('dropped')
   })
 
-  test('of what is not there nothing changes but by a creation', () => {
+  test('updates to a missing task have no effect', () => {
     for (const each of [paused(1, 1, { rev: 9 }), timed(1, 1, {}), ran(1, 1, [completed]), dropped(1, 1)]) {
       expect(apply(undefined, each)).toEqual({ kind: 'none' })
     }
   })
 })
 
-describe('times', () => {
+describe('schedule position fields', () => {
   test('only grow within a version, from any actor and in any order', () => {
     const times = fc.record({
       next: fc.oneof(fc.integer({ min: 2000, max: 9000 }), fc.constant(NEVER)),
@@ -341,7 +341,7 @@ describe('runs', () => {
     }
   })
 
-  test('of failed attempts the later counts, in either order', () => {
+  test('the later of two failed attempts wins, in either order', () => {
     const [first, second] = [1, 2].map(attempt =>
       ran(attempt, 1, [runOf(2000, { state: 'failed', attempt, endedAt: attempt })]),
     ) as [Entry, Entry]
@@ -353,7 +353,7 @@ describe('runs', () => {
     }
   })
 
-  test('a run that failed for good is open again after a retry', () => {
+  test('a manual retry reopens a permanently failed run', () => {
     const failed = ran(1, 1, [runOf(2000, { state: 'failed', attempt: 5 })], {
       closed: 2000,
       lastAt: 2000,
@@ -367,7 +367,7 @@ describe('runs', () => {
       const record = fold(order, base())
       expect([record.closed, record.hasOpenRun, record.runs[0]?.retryRound]).toEqual([2000, true, 1])
     }
-    // And also when its end was pruned with others that were closed.
+    // The retry also works after the failed run has been pruned.
     const gone = Object.assign(fold([failed], base()), { runs: [] })
     expect(fold([again], gone).hasOpenRun).toBe(true)
   })
@@ -375,7 +375,7 @@ describe('runs', () => {
   test.each([
     ['by hand', { manual: true }],
     ['again after it had failed', { retryRound: 1, earlierAttempts: 1, attempt: 1 }],
-  ])('one that was asked for %s is carried out, though another had ended the task meanwhile', (_, asked) => {
+  ])('a run requested %s stays open although another node ended the task', (_, asked) => {
     const over = updated(1, 1, { lastAt: 2000, closed: 2000, next: NEVER }, { times: true, dropped: true })
     const request = ran(2, 1, [runOf(2500, asked)])
     const done = ran(3, 1, [runOf(2500, { ...asked, attempt: 2, state: 'completed', endedAt: 9 })])
@@ -389,7 +389,7 @@ describe('runs', () => {
     }
   })
 
-  test('an open state that comes late opens nothing again, whether the end is still there or not', () => {
+  test('a late running state does not reopen a finished run, even after pruning', () => {
     const end = ran(1, 1, [runOf(2000, { state: 'failed', attempt: 1 })], {
       closed: 2000,
       lastAt: 2000,
@@ -407,7 +407,7 @@ describe('runs', () => {
     expect(fold([late], pruned).hasOpenRun).toBe(false)
   })
 
-  test('trace 47: one that a copied record has pruned is open no more, whichever of the two is copied', () => {
+  test('trace 47: a run that one replica has pruned is closed after a merge in either direction', () => {
     const running = ran(1, 1, [runOf(2000, { manual: true, state: 'running', attempt: 1 })])
     const completed = ran(1, 2, [runOf(2000, { manual: true, state: 'completed', attempt: 1 })])
     const behind = (): TaskRecord => fold([running], base())
@@ -423,7 +423,7 @@ describe('runs', () => {
       mergeRecords(mergeRecords(behind(), pruned(), MERGE), behind(), MERGE),
     ])
       expect(kept(merged)).toEqual(kept(pruned()))
-    // A run that the other record does not have stays open, and so does one that no change has named yet.
+    // A run stays open if the other record has never seen it, or if it has not been journaled yet.
     const by = (actor: number): TaskRecord =>
       fold([ran(actor, 1, [runOf(3000, { manual: true, state: 'running', attempt: 1 })])], base())
     expect(mergeRecords(by(2), pruned(), MERGE).hasOpenRun).toBe(true)
@@ -431,12 +431,12 @@ describe('runs', () => {
     const unsaid = base()
     unsaid.addRun(new Run(3000, false))
     expect(mergeRecords(unsaid, pruned(), MERGE).hasOpenRun).toBe(true)
-    // An end that is known here stays until this store knows that all stores have it.
+    // A finished run is retained until this replica knows that every replica has it.
     const ended = fold([running, completed], base())
     expect(mergeRecords(ended, pruned(), MERGE).runs.map(({ state }) => state)).toEqual(['completed'])
   })
 
-  test('the outcome of an attempt beats its start, also if it was given back', () => {
+  test("an attempt's outcome overrides its start, including a requeue", () => {
     const states = [
       { state: 'queued', attempt: 0 },
       { state: 'running', attempt: 1 },
@@ -460,7 +460,7 @@ describe('runs', () => {
   test.each([
     ['the earlier', { endedAt: 5 }, 2, { endedAt: 6 }, 1],
     ['of equal instants that of the lesser actor', { endedAt: 5 }, 1, { endedAt: 5 }, 2],
-  ])('of two completions %s stays', (_, better, by, worse, other) => {
+  ])('when two completions conflict, %s wins', (_, better, by, worse, other) => {
     const all = [
       ran(by, 1, [runOf(2000, { state: 'completed', attempt: 1, ...better })]),
       ran(other, 1, [runOf(2000, { state: 'completed', attempt: 9, retryRound: 3, ...worse })]),
@@ -469,8 +469,8 @@ describe('runs', () => {
       expect(fold(order, base()).findRun(2000)).toMatchObject({ ...better, actor: by, n: 1, attempt: 1 })
   })
 
-  // Found by a node that stood still: its end closed the run that another had claimed since.
-  test('an end under an earlier epoch neither ends a run that was claimed again, nor its task', () => {
+  // A suspended node can finish a run that another node has since claimed.
+  test('a completion from an earlier epoch ends neither a reclaimed run nor its task', () => {
     const claim = (epoch: number, parts: Partial<Run> = {}): Run =>
       runOf(2000, {
         state: 'running',
@@ -502,9 +502,9 @@ describe('runs', () => {
     }
   })
 
-  test('different ones are united, whatever the order', () => {
+  test('distinct runs are all kept, in any order', () => {
     const state = fc.constantFrom<RunState>('completed', 'failed', 'running', 'queued', 'skipped')
-    // Every actor has instants of its own, as a run has one owner.
+    // Each actor uses distinct occurrences, because a run has one owner.
     const lists = fc.array(fc.array(state, { maxLength: 4 }), { minLength: 1, maxLength: 4 })
     fc.assert(
       fc.property(lists, picks, picks, (all, one, other) => {
@@ -520,13 +520,13 @@ describe('runs', () => {
   })
 })
 
-describe('trace 26: two replacements at once', () => {
+describe('trace 26: two concurrent replacements', () => {
   const first = made(FOUNDER, 1)
   const winner = made(1, 1, { rev: 2, hlc: 9, actor: 1, next: 5000 })
   const loser = made(2, 1, { rev: 2, hlc: 8, actor: 2, next: 4000 })
   const ofLoser = { rev: 2, hlc: 8, actor: 2 }
 
-  test('the end of the one that lost closes nothing of the other, and does not end it', () => {
+  test('ending the losing version does not affect the winning version', () => {
     const ran4 = ran(2, 2, [runOf(4000, { state: 'completed', attempt: 1 })], {
       ...ofLoser,
       ...{ next: NEVER, lastAt: 9000, closed: 9000, fired: 5 },
@@ -543,7 +543,7 @@ describe('trace 26: two replacements at once', () => {
     }
   })
 
-  test('changes of the winner that come before it count once it comes', () => {
+  test('changes that arrive before the winning version apply once it arrives', () => {
     const ofWinner = { rev: 2, hlc: 9, actor: 1 }
     const begun = ran(3, 1, [runOf(5000, { state: 'running', attempt: 1 })], {
       ...ofWinner,
@@ -565,7 +565,7 @@ describe('trace 26: two replacements at once', () => {
   })
 })
 
-/** Every order of the streams' entries, each stream in its own. */
+/** Yields every interleaving of the streams. */
 function* orders(streams: ReadonlyArray<readonly Entry[]>): Generator<Entry[]> {
   const open = streams.filter(stream => stream.length > 0)
   if (open.length === 0) yield []
@@ -575,7 +575,7 @@ function* orders(streams: ReadonlyArray<readonly Entry[]>): Generator<Entry[]> {
   }
 }
 
-describe('any changes of any actors', () => {
+describe('random changes from several actors', () => {
   const instant = fc.integer({ min: 2, max: 5 }).map(at => at * 1000)
   const edge = fc.oneof(instant, fc.constantFrom(NOT_YET))
   const times = fc.record({
@@ -593,7 +593,7 @@ describe('any changes of any actors', () => {
       retryRound: fc.nat(1),
       returned: fc.nat(1),
       at: fc.nat(3),
-      // Most tasks are not strict, and a strict run is claimed again by one node after the other.
+      // Most tasks are not strict (epoch 0). A strict run can be reclaimed in successive epochs.
       epoch: fc.oneof(fc.constant(0), fc.nat(2)),
     })
     .map(({ at, epoch, ...parts }) =>
@@ -634,7 +634,7 @@ describe('any changes of any actors', () => {
         const hlc = each.hlc * 10 + j
         if (each.kind === 'replace')
           return made(actor, n, { ...each.times, rev: each.rev, hlc, actor, request: actor * 10 + n })
-        // Another owner creates it as well, without having this one.
+        // Another owner concurrently creates the same task.
         if (each.kind === 'create' && j === 0) return made(actor, n, { hlc: each.hlc, actor, ...each.times })
         if (each.kind === 'pause') return paused(actor, n, { rev: each.rev, hlc, paused: each.is })
         if (each.kind === 'cancel') return cancelled(actor, n, { rev: each.rev, hlc })
@@ -653,7 +653,7 @@ describe('any changes of any actors', () => {
     )
   }
 
-  test('make two records that become one: as if each of the changes were applied to one, from either side', () => {
+  test('merging two records equals applying all their changes to one record', () => {
     const merged = (a: TaskRecord, b: TaskRecord): TaskRecord => {
       const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
       const copy = (record: TaskRecord): TaskRecord =>
@@ -686,7 +686,7 @@ describe('any changes of any actors', () => {
     )
   })
 
-  test('have the same runs open in a record that lacks some, once it is merged with one that has all and pruned', () => {
+  test('merging a stale record with a complete, pruned record reopens no run', () => {
     const copy = (record: TaskRecord): TaskRecord =>
       decodeSnapshot(encodeSnapshot(new ByteWriter(), record), 0, MERGE.makeRun)
     const shown = (record: TaskRecord): object => {
@@ -717,7 +717,7 @@ describe('any changes of any actors', () => {
     expect(pruned).toBeGreaterThan(0)
   })
 
-  test('give the same record in every order, and once more alter nothing', () => {
+  test('converge in any order and are idempotent', () => {
     fc.assert(
       fc.property(histories, picks, picks, (lists, one, other) => {
         const streams = streamsOf(lists)
@@ -732,7 +732,7 @@ describe('any changes of any actors', () => {
   })
 })
 
-describe('a change that came before', () => {
+describe('a duplicate change', () => {
   test('alters nothing', () => {
     const entries = [
       made(0, 1),
@@ -750,7 +750,7 @@ describe('a change that came before', () => {
   })
 })
 
-test('news of a run say nothing of its state, and wake it if it waits for them', () => {
+test("a workflow message keeps the run's state and wakes a run that waits for it", () => {
   const open = { ...STEP_ENTRY, state: 'open', at: 5000 } as const
   const stepped = (state: RunState, kind: 'wait' | 'message', key: string): Run => {
     const run = runOf(2000, { state, attempt: 1, retryAt: NEVER, steps: new Steps() })

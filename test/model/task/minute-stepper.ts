@@ -1,8 +1,7 @@
 /**
- * The oracle of recurrence, by brute force. It walks a window instant by instant, reads the wall clock of each through
- * Intl, and decides from the list of readings alone what exists once, twice or not at all. It shares
- * nothing with src: it has its own matcher of patterns, reads the clock's fields where src reads the name
- * of the offset, and knows a gap only as readings that no instant had.
+ * A brute-force oracle for recurrence. It steps through a time window and reads each local time from Intl, to learn
+ * which local times occur once, twice or never. It shares no code with src: it has its own pattern matcher, and derives
+ * offsets from clock fields instead of offset names.
  */
 
 const MINUTE_MS = 60_000
@@ -13,7 +12,7 @@ export interface Policy {
   readonly overlap: 'auto' | 'first' | 'second' | 'both'
 }
 
-/** Local minus UTC, in ms, as the clock's fields show it. Good from 1970 on. */
+/** Returns local time minus UTC in milliseconds. Valid from 1970 on. */
 export type OffsetReader = (instant: number) => number
 
 export function offsetReader(tz: string): OffsetReader {
@@ -42,7 +41,10 @@ export interface Transition {
   readonly after: number
 }
 
-/** Every change of the offset in (from, to], found by looking every five days (the shortest pause is seven). */
+/**
+ * Finds every offset transition in (from, to]. Sampling every five days suffices, because transitions are at least
+ * seven days apart.
+ */
 export function transitionsOf(offsetAt: OffsetReader, from: number, to: number): Transition[] {
   const found: Transition[] = []
   let before = offsetAt(from)
@@ -62,16 +64,16 @@ export function transitionsOf(offsetAt: OffsetReader, from: number, to: number):
   return found
 }
 
-/** The readings of the wall clock in a window, one for each step. */
+/** The local times in a window, one per step. */
 export interface Walk {
   readonly stepMs: number
-  /** Reading to the instants that have it, in order. */
+  /** Maps each local time to its UTC timestamps, in ascending order. */
   readonly instants: Map<number, number[]>
-  /** Readings between the first and the last that no instant has, with the length of the gap each lies in. */
+  /** Maps each skipped local time to the length of its gap. */
   readonly missing: Map<number, number>
 }
 
-/** Walks (from, to) by minutes, or by half minutes and less where an offset is no whole minute. */
+/** Steps through the window by minutes, or by smaller steps if an offset is not a whole minute. */
 export function walk(
   offsetAt: OffsetReader,
   from: number,
@@ -101,7 +103,10 @@ export function walk(
   return { stepMs, instants, missing }
 }
 
-/** The instants in [from, to] at which the pattern fires, by the rules of docs/guides/time-zones.md; the walk must reach beyond. */
+/**
+ * Returns the pattern's occurrences in [from, to], following docs/guides/time-zones.md. `walked` must extend beyond
+ * that interval.
+ */
 export function judge(walked: Walk, pattern: string, policy: Policy, from: number, to: number): number[] {
   const matches = matcher(pattern)
   const star = fieldsOf(pattern)
@@ -205,7 +210,7 @@ function inItem(item: string, value: number, field: number): boolean {
   const [range = '', step = '1'] = item.split('/')
   const [min, max] = RANGES[field] ?? [0, 0]
   const number = (text: string) => {
-    // Three letters of a name say which it is; with an L it is a last weekday, see below.
+    // The first three letters identify a name. `isSpecialWeekday` handles the L suffix.
     const isName = /^[a-z]+$/.test(text) && !/^(?:[a-z]{3}|.*day)l$/.test(text)
     const name = NAMES[field]?.indexOf(isName ? text.slice(0, 3) : text) ?? -1
     return name >= 0 ? name : Number(text)
@@ -234,7 +239,7 @@ function isSpecialWeekday(item: string, date: Date): boolean {
   return Math.floor((date.getUTCDate() - 1) / 7) + 1 === Number(found[3])
 }
 
-/** A minute, or the largest part of it of which every offset in the window is a multiple. */
+/** Returns the greatest common divisor of one minute and the window's offsets. */
 function stepFor(offsetAt: OffsetReader, from: number, to: number): number {
   let step = MINUTE_MS
   for (const offset of [offsetAt(from), offsetAt((from + to) / 2), offsetAt(to)]) {

@@ -24,7 +24,7 @@ const every = (everyMs: number, limits: Partial<EverySchedule> = {}): Recurrence
 const cron = (pattern: string, limits: Partial<CronSchedule> = {}): Recurrence =>
   recurrenceOf({ kind: 'cron', pattern, tz: 'UTC', dst: { gap: 'auto', overlap: 'auto' }, ...limits }, 'task')
 
-/** The same by brute force: all instants that passed, one by one. */
+/** A brute-force `catchUp` that enumerates every past occurrence. */
 function byForce(
   recurrence: Recurrence,
   next: number,
@@ -57,30 +57,30 @@ describe('catchUp', () => {
     ],
     ['all', 2, { run: [NOON - HOUR, NOON], missed: 2, lastAt: NOON, next: NOON + HOUR }],
     ['skip', 100, { run: [], missed: 4, lastAt: NOON, next: NOON + HOUR }],
-  ])('of the hours from 9 to 12, at 12:30, with %s (at most %d)', (kind, max, expected) => {
+  ])('hourly occurrences from 9:00 are handled at 12:30 with policy %s (max %d)', (kind, max, expected) => {
     expect(catchUp(every(HOUR), NOON - 3 * HOUR, NOON + HOUR / 2, policy(kind, max))).toEqual(expected)
   })
 
-  test('an instant that comes just now has passed', () => {
+  test('an occurrence exactly at the current time is due', () => {
     const { run, next } = catchUp(every(HOUR), NOON - HOUR, NOON, policy('once'))
     expect([run, next]).toEqual([[NOON], NOON + HOUR])
   })
 
-  test('a single late instant is caught up with, by any policy that catches up', () => {
+  test('a single late occurrence runs unless the policy is skip', () => {
     for (const kind of ['once', 'all'] as const) {
       expect(catchUp(every(DAY), NOON, NOON + HOUR, policy(kind))).toMatchObject({ run: [NOON], missed: 0 })
     }
     expect(catchUp(every(DAY), NOON, NOON + HOUR, policy('skip'))).toMatchObject({ run: [], missed: 1 })
   })
 
-  test('an interval as long as the lateness that is granted is in step again with its next instant', () => {
+  test('skip allows only 1 s of lateness when the interval is within the misfire threshold', () => {
     const minutes = every(60_000)
     const atLate = (ms: number): CatchUp => catchUp(minutes, NOON - HOUR, NOON + ms, policy('skip'))
     expect(atLate(30_000)).toMatchObject({ run: [], missed: 61, next: NOON + 60_000 })
     expect(atLate(500)).toMatchObject({ run: [NOON], missed: 60, next: NOON + 60_000 })
   })
 
-  test('the first instant need not be one of the schedule: it is the stored one that counts', () => {
+  test('uses the stored next occurrence even if it is off schedule', () => {
     const stored = NOON + 17
     expect(catchUp(every(DAY), stored, NOON + HOUR, policy('all'))).toMatchObject({
       run: [stored],
@@ -88,7 +88,7 @@ describe('catchUp', () => {
     })
   })
 
-  test('after the end of the schedule nothing follows', () => {
+  test('there is no next occurrence after the schedule ends', () => {
     const ended = every(HOUR, { end: NOON })
     expect(catchUp(ended, NOON - HOUR, NOON + 9 * HOUR, policy('all'))).toEqual({
       run: [NOON - HOUR, NOON],
@@ -98,7 +98,7 @@ describe('catchUp', () => {
     })
   })
 
-  test('is what one gets instant by instant, for any schedule, policy and time away', () => {
+  test('matches brute force for any schedule, policy and downtime', () => {
     const schedules = [
       every(1000),
       every(59_999),
@@ -122,7 +122,7 @@ describe('catchUp', () => {
           const now = next + away
           const plan = catchUp(recurrence, next, now, kind)
           const expected = byForce(recurrence, next, now, kind)
-          // Not all are counted.
+          // The count of missed occurrences is capped.
           const passed = Math.min(MISSED_COUNT_MAX, expected.missed + expected.run.length)
           expect(plan).toEqual({ ...expected, missed: passed - expected.run.length })
         },
@@ -131,7 +131,7 @@ describe('catchUp', () => {
     )
   })
 
-  test('decides by the record and the clock alone: the same again, and part by part', () => {
+  test('is deterministic, and catching up in two steps equals one step', () => {
     const recurrence = every(60_000, { jitterMs: 30_000 })
     const first = recurrence.next(NOON) as number
     const whole = catchUp(recurrence, first, NOON + DAY, policy('once'))
@@ -142,7 +142,7 @@ describe('catchUp', () => {
     expect(half.missed + rest.missed + half.run.length).toBe(whole.missed)
   })
 
-  test('needs few steps after years away, and counts no further than it has to', () => {
+  test('does bounded work after years of downtime', () => {
     let steps = 0
     const inner = every(1000)
     const counting: Recurrence = {
@@ -159,7 +159,7 @@ describe('catchUp', () => {
     expect(steps).toBeLessThan(20_000)
   })
 
-  test('finds the latest of a rare schedule after years away', () => {
+  test('finds the latest occurrences of a rare schedule after years of downtime', () => {
     const leap = cron('0 0 29 2 *')
     const plan = catchUp(leap, Date.UTC(2004, 1, 29), Date.UTC(2025, 0, 1), policy('all', 2))
     expect(plan).toEqual({

@@ -24,17 +24,17 @@ const read = (input: DefinitionInput): Definition => {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-test.each(POLICIES)('an origin is put to the policy %j, and taken out again', text => {
+test.each(POLICIES)('an origin can be added to and removed from the policy %j', text => {
   for (const origin of ORIGINS) {
     const whole = withOrigin(text, origin)
-    // An earlier version reads it as a policy with a field that it passes over.
+    // Earlier releases ignore the extra policy field.
     expect(JSON.parse(whole)).toEqual({ ...JSON.parse(text || '{}'), origin })
     expect([originIn(whole), withoutOrigin(whole)]).toEqual([origin, text || '{}'])
   }
   expect([originIn(text), withoutOrigin(text)]).toEqual([undefined, text])
 })
 
-test('a definition carries it beside a tenant and a trace, and its policy is the same object as without', () => {
+test('a definition with an origin, tenant and trace still shares its policy object', () => {
   for (const policyText of POLICIES.filter(text => text !== '{}')) {
     const plain = { ...PLAIN, schedule: EVERY_SECOND, policyText }
     const whole = {

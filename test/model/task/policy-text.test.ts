@@ -13,7 +13,7 @@ function stored(options: object, trace?: string): Definition {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-test('the tenant is kept beside the policy, which tasks of all tenants share', () => {
+test('tasks of different tenants share one policy object', () => {
   const trace = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
   for (const more of [{}, { priority: 5, tags: ['a"b'] }])
     for (const traced of [undefined, trace]) {
@@ -25,7 +25,7 @@ test('the tenant is kept beside the policy, which tasks of all tenants share', (
     }
 })
 
-test('a tenant that is none is refused', () => {
+test('an invalid tenant is rejected', () => {
   for (const tenant of ['', 'a"b', 'a\\b', 'a\nb', 'x'.repeat(201), 7])
     expect(() => stored({ name: 'mail', tenant })).toThrow(/tenant.*1 to 200 characters/)
   expect(() => stored({ name: 'mail', group: { id: 'acme' } })).toThrow("write tenant: 'acme'")

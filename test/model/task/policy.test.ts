@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { definitionOf } from '../../support/tasks.ts'
 
-// A changed value here would change what every stored task does that was made without it. Let the options of new tasks
-// have another default, and write it out where they are read.
+// Changing these defaults would change every stored task that omits them. To give new tasks a different default, store
+// it explicitly when their options are parsed.
 const STORED_WITHOUT_POLICY = {
   guarantee: 'at-least-once',
   precision: 'normal',
@@ -14,7 +14,7 @@ const STORED_WITHOUT_POLICY = {
   tags: [],
 }
 
-test('a stored task that says nothing is treated as when it was made', () => {
+test('the defaults for stored tasks never change', () => {
   expect(definitionOf({ policyText: '' }).policy).toEqual(STORED_WITHOUT_POLICY)
   expect(definitionOf({ policyText: '{"priority":7}' }).policy).toEqual({
     ...STORED_WITHOUT_POLICY,

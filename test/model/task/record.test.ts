@@ -9,13 +9,13 @@ const recurring = (parts: Partial<TaskRecord> = {}): TaskRecord =>
   Object.assign(recordOf(definitionOf({ schedule: EVERY_SECOND })), parts)
 
 describe('a new record', () => {
-  test('waits for its instant, with nothing open and nothing closed', () => {
+  test('is due at its first occurrence and has no runs', () => {
     const record = new TaskRecord('task', 3, 1000, true, definitionOf())
     expect(record).toMatchObject({ next: 2000, nextAt: 2000, dueAt: 2000, closed: NOT_YET, lastAt: NOT_YET })
     expect([record.hasOpenRun, record.paused, record.gone, record.dots]).toEqual([false, false, false, []])
   })
 
-  test('shares its empty lists with others, which cannot be changed', () => {
+  test('does not share mutable lists with other records', () => {
     const [a, b] = [recordOf(), recordOf()]
     expect(() => (a.dots as unknown[]).push({ actor: 1, n: 1 })).toThrow(TypeError)
     a.runs.push(runOf(1))
@@ -25,7 +25,7 @@ describe('a new record', () => {
 })
 
 describe('dots', () => {
-  test('agree with a map from each actor to the last n of it', () => {
+  test('track the highest sequence number of each actor', () => {
     const dot = fc.record({ actor: fc.nat(4), n: fc.integer({ min: 1, max: 20 }) })
     fc.assert(
       fc.property(fc.array(dot, { maxLength: 30 }), list => {
@@ -38,7 +38,7 @@ describe('dots', () => {
         }
         const sorted = [...record.dots].sort((a, b) => a.actor - b.actor)
         expect(sorted).toEqual([...map].sort(([a], [b]) => a - b).map(([actor, n]) => ({ actor, n })))
-        // The dots of a snapshot are enough.
+        // The dots from a snapshot restore the same state.
         const loaded = recordOf()
         loaded.dots = record.dots
         expect(loaded.dots).toEqual(record.dots)
@@ -51,8 +51,8 @@ describe('dots', () => {
   })
 })
 
-describe('the next instant', () => {
-  test('is none once it was reached', () => {
+describe('the next due time', () => {
+  test('is NEVER once the occurrence has been reached', () => {
     expect(recurring({ next: 3000, lastAt: 2000 }).nextAt).toBe(3000)
     expect(recurring({ next: 3000, lastAt: 3000 }).nextAt).toBe(NEVER)
     expect(recurring({ next: 3000, lastAt: 4000 }).nextAt).toBe(NEVER)
@@ -72,15 +72,15 @@ describe('the next instant', () => {
     ],
     ['none of an ended run', { next: NEVER }, [runOf(1000, { state: 'completed' })], NEVER],
     ['its expiry', { next: NEVER, expiresAt: 9000 }, [runOf(1000, { state: 'failed' })], 9000],
-  ])('wants attention at %s', (_, parts, open, due) => {
+  ])('is %s', (_, parts, open, due) => {
     expect(recurring({ ...parts, runs: open }).dueAt).toBe(due)
   })
 })
 
 describe('a new version', () => {
-  test('of the definition begins anew, and what runs is of the one before', () => {
+  test('of the definition resets the schedule, and existing runs keep their version', () => {
     const record = recurring({ next: 9000, lastAt: 8000, closed: 7000, fired: 7, runs: [runOf(8000)] })
-    // Like the others: the name of a first version is not kept.
+    // A first version is recorded as a placeholder, without its exact identity.
     const before = SOME_FIRST
     record.cancelVersion = { rev: 5, hlc: 1, actor: 0 }
     record.replace(definitionOf({ payload: '1' }), 9500, 77, 3)
@@ -92,7 +92,7 @@ describe('a new version', () => {
     expect([record.runs[0]?.version, record.rev]).toEqual([before, version.rev + 1])
   })
 
-  test('of whether it is paused says nothing of the definition', () => {
+  test("of the pause state leaves the definition's version unchanged", () => {
     const record = recurring()
     const { version } = record
     record.setPaused(true, 7, 1)
@@ -100,14 +100,14 @@ describe('a new version', () => {
     expect(record).toMatchObject({ paused: false, pausedVersion: { rev: 2, hlc: 8, actor: 2 }, version })
   })
 
-  test('that cancels is above all that were seen', () => {
+  test('from a cancel has a higher revision than the definition', () => {
     const record = recurring()
     record.cancel(7, 1)
     expect(record).toMatchObject({ cancelled: true, cancelVersion: { rev: 2, hlc: 7, actor: 1 }, nextRev: 3 })
   })
 })
 
-describe('an open run', () => {
+describe('an unfinished run', () => {
   test.each<[string, Partial<Run>, boolean]>([
     ['above what is closed', { instant: 5001 }, true],
     ['at it', { instant: 5000 }, false],
@@ -116,7 +116,7 @@ describe('an open run', () => {
     ['at it, of a version that is closed less far', { instant: 5000, version: earlier(4) }, true],
     ['that another version has closed', { instant: 4000, version: earlier(4) }, false],
     ['of a version of which nothing is known', { instant: 1, version: earlier(3) }, true],
-  ])('%s is open: %#', (_, parts, open) => {
+  ])('%s has the expected open state (case %#)', (_, parts, open) => {
     const record = recurring({ rev: 9, closed: 5000, next: NEVER, lastAt: 5000 })
     record.closedBefore = [{ version: earlier(4), closed: 4000 }]
     record.runs = [runOf(parts.instant ?? 0, parts)]
@@ -130,8 +130,9 @@ describe('an open run', () => {
     expect(record.runs).toHaveLength(open ? 2 : 1)
   })
 
-  // Its claim may be decided only now, and who waits for that would write that it is given back: it would run again at others.
-  test('that is pruned is over for whoever still holds it', () => {
+  // The run's claim may be decided after pruning. If the run still looked open, the caller would requeue it and other
+  // nodes would run it again.
+  test('stays closed for callers that still reference it after pruning', () => {
     const record = recurring({ rev: 9, next: NEVER, lastAt: 5000 })
     const run = runOf(4000, { version: earlier(4), state: 'running' })
     record.closedBefore = [{ version: earlier(4), closed: 4000 }]
@@ -147,13 +148,13 @@ function earlier(rev: number): { rev: number; hlc: number; actor: number } {
 }
 
 describe('the runs', () => {
-  test('stand in the order of their instants', () => {
+  test('are sorted by scheduled time', () => {
     const record = recurring()
     for (const instant of [3000, 5000, 1000, 4000]) record.addRun(runOf(instant))
     expect(record.runs.map(each => each.instant)).toEqual([1000, 3000, 4000, 5000])
   })
 
-  test('count the attempts of a drive from its beginning', () => {
+  test('count attempts from the start of the retry round', () => {
     expect(runOf(1, { attempt: 5, earlierAttempts: 3 }).roundAttempts).toBe(2)
   })
 })
@@ -178,13 +179,13 @@ describe('close', () => {
       2999,
       [3000],
     ],
-  ])('when %s', (_, lastAt, kept, closed, left) => {
+  ])('updates the closed watermark and prunes runs when %s', (_, lastAt, kept, closed, left) => {
     const record = recurring({ next: 10_000, lastAt, runs: kept })
     record.close()
     expect([record.closed, record.runs.map(each => each.instant)]).toEqual([closed, left])
   })
 
-  test('keeps the last run of a task that has ended: it says how', () => {
+  test('keeps the last run of an ended task as its outcome', () => {
     const record = recurring({
       next: NEVER,
       lastAt: 3000,
@@ -194,7 +195,7 @@ describe('close', () => {
     expect([record.closed, record.runs.map(each => each.state)]).toEqual([3000, ['failed']])
   })
 
-  test('never goes back, loses no open run, and twice is as once', () => {
+  test('is monotonic and idempotent, and loses no open run', () => {
     const one = fc.record({
       instant: fc.integer({ min: 1, max: 12 }),
       manual: fc.boolean(),
@@ -212,14 +213,14 @@ describe('close', () => {
             closed,
             runs: list.map(each => runOf(each.instant, each)),
           })
-          // A closed run has ended elsewhere.
+          // A run at or below the closed watermark has ended on another node.
           const open = record.runs.filter(
             each => !isRunEnd(each.state) && (each.manual || each.instant > closed),
           )
           record.close()
           expect(record.closed).toBeGreaterThanOrEqual(closed)
           expect(record.runs.filter(each => !isRunEnd(each.state))).toEqual(open)
-          // A run without a known end is not closed, unless it was before.
+          // The watermark never advances past an unfinished run.
           for (const each of open) {
             if (!each.manual && each.instant > closed) expect(record.closed).toBeLessThan(each.instant)
           }

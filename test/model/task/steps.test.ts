@@ -1,4 +1,4 @@
-/** The steps of a run merge as its other parts do, and come back from their bytes as they were. */
+/** Tests the merging and encoding of a run's workflow steps. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -41,7 +41,7 @@ function stepsOf({ generation, entries }: Made): Steps {
 }
 
 function shown(of: Steps): unknown {
-  // Whether a step has to be undone is the same wherever it is done.
+  // The compensation flag is omitted, because a step has the same flag on every node.
   const entries = [...of.values()].map(({ undo: _, body, ...rest }) => ({ ...rest, body: [...body] }))
   return [of.generation, of.recordBytes, entries.sort((a, b) => (a.kind + a.key < b.kind + b.key ? -1 : 1))]
 }
@@ -58,9 +58,9 @@ function copyOf(of: Steps, isWhole = true): Steps {
   return readSteps(new ByteReader(out.take()))
 }
 
-test('merging is a join: any order, in any groups, and repeated', () => {
+test('merging steps is order-independent and idempotent', () => {
   fc.assert(
-    // Messages stand beside the generations, and are judged below by what can happen to them.
+    // Messages outlive generations, so they have separate tests below.
     fc.property(plain, plain, plain, (a, b, c) => {
       expect(merged(b, a, c)).toEqual(merged(a, b, c))
       expect(merged(c, b, a, b, c)).toEqual(merged(a, b, c))
@@ -69,7 +69,7 @@ test('merging is a join: any order, in any groups, and repeated', () => {
   )
 })
 
-test('come back from their bytes; a change says what is new only', () => {
+test('steps round-trip, and a change encodes only new entries', () => {
   fc.assert(
     fc.property(steps, entry, (made, later) => {
       const of = stepsOf(made)
@@ -85,7 +85,7 @@ test('come back from their bytes; a change says what is new only', () => {
   )
 })
 
-test('what a handler and its owner say arrives, and other bytes are refused', () => {
+test('step messages round-trip, and damaged bytes throw only CorruptBytes', () => {
   const children = fc.array(fc.uint8Array({ maxLength: 20 }), { maxLength: 3 })
   const message = fc.record({
     now: fc.double({ noNaN: true }),
@@ -107,7 +107,7 @@ test('what a handler and its owner say arrives, and other bytes are refused', ()
     fc.property(message, fc.nat(), fc.nat(255), (said, at, byte) => {
       const bytes = encodeSteps(said)
       bytes[at % bytes.length] = byte
-      // Refused as corrupt, or read; anything else is thrown on.
+      // `readable` catches CorruptBytes and rethrows any other error.
       readable(() => decodeSteps(bytes))
       readable(() => decodeNews(bytes))
     }),
@@ -115,8 +115,8 @@ test('what a handler and its owner say arrives, and other bytes are refused', ()
   )
 })
 
-describe('messages over restarts', () => {
-  /** The change that says what has been done to the steps since the last one. */
+describe('workflow messages across restarts', () => {
+  /** Encodes the step changes since the previous call. */
   const changeOf = (of: Steps): Uint8Array => {
     const out = new ByteWriter()
     of.write(out, false)
@@ -141,7 +141,7 @@ describe('messages over restarts', () => {
     return first?.key
   }
 
-  test('one that an attempt took beyond a cut is there again for the run that was restarted without it', () => {
+  test('a message consumed across a partition is redelivered to a concurrently restarted run', () => {
     const [here, there] = [new Steps(), new Steps()]
     send(here, 'x#1')
     take(here)
@@ -152,13 +152,13 @@ describe('messages over restarts', () => {
     expect([untaken(here), untaken(there)]).toEqual([['x#1'], ['x#1']])
   })
 
-  test('three stores agree, in whatever order they hear of sends, takes and restarts', () => {
+  test('three replicas converge for any order of sends, receives and restarts', () => {
     const act = fc.tuple(fc.nat(2), fc.constantFrom('send', 'take', 'restart', 'hear', 'copy'), fc.nat(2))
     fc.assert(
       fc.property(fc.array(act, { maxLength: 40, size: 'max' }), acts => {
         const stores = [0, 1, 2].map(() => ({ steps: new Steps(), log: [] as Uint8Array[] }))
         type Store = (typeof stores)[number]
-        // A change comes after those that its writer knew.
+        // Changes are delivered in causal order.
         const hear = (into: Store, { log }: Store) => {
           for (const change of log.filter(each => !into.log.includes(each))) {
             apply(into.steps, change)
@@ -189,7 +189,7 @@ describe('messages over restarts', () => {
     )
   })
 
-  test('a run that restarts after each remembers only the latest, and gets none twice', () => {
+  test('a run that restarts after each message retains a bounded history and gets no duplicates', () => {
     const [owner, replica] = [new Steps(), new Steps()]
     for (let n = 1; n <= 1000; n++) {
       send(owner, `x#${n}`)
@@ -202,7 +202,7 @@ describe('messages over restarts', () => {
     expect([untaken(owner), owner.size]).toEqual([[], 258])
   })
 
-  test('a restart by an earlier version brings none back', () => {
+  test('a restart by an earlier release does not redeliver consumed messages', () => {
     const known = new Steps()
     send(known, 'x#1')
     send(known, 'x#2')
@@ -254,7 +254,7 @@ test('a waiting run follows the waits that a concurrent attempt has reached', ()
   expect(recordOf(definitionOf({})).goesOnAt(run)).toBe(70)
 })
 
-test('keys are apart, and lead back to name and number, beyond ten thousand too', () => {
+test('step keys are unique and decode to their name and number, even above 10,000', () => {
   const asked = fc.tuple(
     fc.constantFrom(1, 2, 9999, 10_000, 10_001, 20_001, 100_000),
     fc.integer({ min: 1, max: 3 }),
@@ -270,7 +270,7 @@ test('keys are apart, and lead back to name and number, beyond ten thousand too'
   )
 })
 
-describe('a run that waits goes on', () => {
+describe('a waiting run resumes', () => {
   const open = (kind: StepEntry['kind'], key: string, at: number, body = ''): StepEntry => ({
     ...STEP_ENTRY,
     kind,

@@ -4,7 +4,7 @@ import { taskLabel } from '../../../src/model/task/task-label.ts'
 const HASH = '4de2051a02c23ca27a4b4943b5974dea9d1c81e4'
 const MADE = '0mwzfgccv000_0005ewlky'
 
-test('a task is called by the id that somebody gave it, else by its command, else by its handler', () => {
+test("a task's label is its user-supplied ID, else its command, else its handler name", () => {
   const labels = (name: string, payload?: unknown) =>
     ['key-west', `key-${HASH}`, `req-${HASH}`, 'crontab:root:0a1b', MADE].map(id =>
       taskLabel({ id, name, payload }),

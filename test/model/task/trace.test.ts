@@ -13,16 +13,16 @@ const read = (input: DefinitionInput): Definition => {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-test.each(POLICIES)('a trace context is put to the policy %j, and taken out again', text => {
+test.each(POLICIES)('a trace context can be added to and removed from the policy %j', text => {
   const traced = withTrace(text, TRACE)
-  // An earlier version reads it as a policy with a field that it passes over.
+  // Earlier releases ignore the extra policy field.
   expect(JSON.parse(traced)).toEqual({ ...JSON.parse(text || '{}'), trace: TRACE })
   expect(traceIn(traced)).toBe(TRACE)
   expect(withoutTrace(traced)).toBe(text || '{}')
   expect([traceIn(text), withoutTrace(text)]).toEqual([undefined, text])
 })
 
-test('a definition carries it, and its policy is the same object as without', () => {
+test('a definition with a trace context still shares its policy object', () => {
   for (const schedule of [PLAIN.schedule, EVERY_SECOND]) {
     for (const policyText of POLICIES) {
       const input = { ...PLAIN, schedule, policyText, keyTtlMs: 5 }

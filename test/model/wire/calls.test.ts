@@ -1,4 +1,4 @@
-/** Calls are JSON, so their round trip is JSON's: the test is that the types of both sides agree. */
+/** Calls are encoded as JSON, so these tests focus on validation and on matching request and response types. */
 
 import fc from 'fast-check'
 import { describe, expect, expectTypeOf, test } from 'vitest'
@@ -40,7 +40,7 @@ const request: fc.Arbitrary<CallRequest> = fc.oneof(
 )
 
 describe('a call', () => {
-  test('loses nothing on its way', () => {
+  test('round-trips through JSON', () => {
     fc.assert(
       fc.property(request, call => {
         expect(JSON.parse(JSON.stringify(call))).toEqual(call)
@@ -57,24 +57,24 @@ describe('a call', () => {
     { method: 'result', id: null },
     { method: 'status', own: 'yes' },
     { method: 'pause', id: 'a', n: 1, madeAt: 1 },
-  ])('with fields that can not be used is not let in: %j', bad => {
+  ])('with invalid fields is rejected: %j', bad => {
     expect(() => checkedRequest(bad)).toThrow(CorruptBytes)
   })
 
   test.each(['later', 'constructor'])(
-    'of a method like %s is let in, to be refused, and goes to no owner',
+    'with the unknown method %s passes validation but is not routed to an owner',
     method => {
       expect(isAboutTask(checkedRequest({ method, id: 5 }))).toBe(false)
     },
   )
 
-  test('goes to the owner by its method, not as it has an id', () => {
+  test('is routed to the task owner by method, not by the presence of an ID', () => {
     expect(isAboutTask({ method: 'explain', id: 'a' })).toBe(true)
     expect(isAboutTask({ method: 'known', id: 'a' })).toBe(false)
     expect(isAboutTask({ method: 'ring', id: 'a' })).toBe(false)
   })
 
-  test('has an answer of its own, each method', () => {
+  test('has a response type for every method', () => {
     expectTypeOf<CallRequest['method']>().toEqualTypeOf<keyof CallAnswers>()
   })
 
@@ -85,7 +85,7 @@ describe('a call', () => {
   })
 })
 
-test('events are told apart by their type', () => {
+test('events form a discriminated union on type', () => {
   type Missed = Extract<EngineEvent, { type: 'missed' }>
   expectTypeOf<Missed['count']>().toEqualTypeOf<number>()
   expectTypeOf<Extract<EngineEvent, { type: 'stopped' }>['error']>().extract<null>().toEqualTypeOf<null>()

@@ -15,13 +15,13 @@ const ABOUT = { task: 't', run: 't@1', name: 'mail', tags: ['eu'], scheduledAt: 
 const START: MeshEvent = { type: 'start', ...ABOUT, at: 5, node: 'n1' }
 
 describe('events of the mesh', () => {
-  test('come back from the text of their batch, with their node', () => {
+  test("round-trip through a batch and get the batch's node", () => {
     const { node: _, ...event } = START
     const batch = readBatch(batchText(HEAD, [JSON.stringify(event)]))
     expect(batch).toEqual({ ...HEAD, events: [START] })
   })
 
-  test('a text of another form is refused, whatever it is', () => {
+  test('a fuzzed batch is either valid or throws CorruptBytes', () => {
     const text = batchText(HEAD, ['{"type":"start","at":5}'])
     const bad = fc.oneof(
       fc.string(),
@@ -45,7 +45,7 @@ describe('events of the mesh', () => {
     )
   })
 
-  test('a filter asks for the topics that have what fits, and for no others', () => {
+  test('a filter subscribes only to the topics that it needs', () => {
     expect(topicsOf({})).toEqual(['runs', 'events', 'members'])
     expect(topicsOf({ types: ['run'] })).toEqual(['runs'])
     expect(topicsOf({ types: ['failing'] })).toEqual(['events'])
@@ -54,7 +54,7 @@ describe('events of the mesh', () => {
     expect(topicsOf({ types: ['member'], tag: 'eu' })).toEqual([])
   })
 
-  test('a filter lets pass what fits, and each gap', () => {
+  test('a filter passes matching events and gap events', () => {
     const member: MeshEvent = { type: 'member', member: 'n2', store: 's', state: 'away', at: 5, node: 'n1' }
     const gap: MeshEvent = { type: 'gap', count: 3, at: 5, node: 'n1' }
     for (const filter of [{}, { name: 'mail' }, { tag: 'eu' }, { types: ['start'] }] as const)

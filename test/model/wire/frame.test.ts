@@ -23,8 +23,8 @@ const DEFINITION = {
   payload: undefined,
 } as const
 
-describe('names that are sent as numbers', () => {
-  test('keeps that number: the other side may be of another version', () => {
+describe('wire enum values', () => {
+  test('never change, because the peer may run another release', () => {
     expect(MESSAGE).toEqual({
       ...{ schedule: 1, call: 2, hello: 3, started: 4, outcomes: 5, progress: 6, log: 7, round: 8, steps: 9 },
       carrier: 10,
@@ -51,7 +51,7 @@ describe('names that are sent as numbers', () => {
 })
 
 describe('wireError', () => {
-  test('keeps what the other side branches on, and shows', () => {
+  test('preserves the name, message, code, field and stack', () => {
     const error = new CarillonError('INVALID', 'no', { field: 'retry.max', cause: new Error('inner') })
     expect(JSON.parse(JSON.stringify(wireError(error)))).toEqual({
       name: 'CarillonError',
@@ -68,7 +68,7 @@ describe('wireError', () => {
     ['a text', 'a text'],
     [undefined, 'undefined'],
     [7n, '7'],
-  ])('%s, which is no error, becomes one', (thrown, message) => {
+  ])('converts the thrown non-Error value %s', (thrown, message) => {
     expect(wireError(thrown)).toEqual({ name: 'Error', message })
   })
 })
@@ -202,7 +202,7 @@ describe('a frame', () => {
   test.each<[string, Uint8Array]>([
     ['a message of no known type', Uint8Array.of(99)],
     ['a message for the other direction', Uint8Array.of(MESSAGE.runs, 0)],
-    ['a batch of nothing', scheduleFrame([])],
+    ['an empty batch', scheduleFrame([])],
     ['a batch that says it is huge', scheduleFrame([], ITEMS_MAX + 1)],
     ['a batch with less than it says', scheduleFrame([definitionBytes(DEFINITION)], 2)],
     ['a call that is not JSON', textFrame(MESSAGE.call, '{', 1)],
@@ -211,10 +211,10 @@ describe('a frame', () => {
     ['a hello that is not JSON', textFrame(MESSAGE.hello, 'hi')],
     ['a hello without handlers', textFrame(MESSAGE.hello, '{}')],
     [
-      'a hello of handlers that are none',
+      'a hello with invalid handlers',
       textFrame(MESSAGE.hello, JSON.stringify({ ...HELLO, handlers: [null] })),
     ],
-    ['a hello of a window that is none', textFrame(MESSAGE.hello, JSON.stringify({ ...HELLO, window: -1 }))],
+    ['a hello with an invalid window', textFrame(MESSAGE.hello, JSON.stringify({ ...HELLO, window: -1 }))],
     [
       'outcomes that are not there',
       frame(out => {
@@ -223,19 +223,19 @@ describe('a frame', () => {
       }),
     ],
     [
-      'a start at no time',
+      'a NaN start time',
       frame(out => {
         out.u8(MESSAGE.started)
         out.varuint(1)
         out.f64(Number.NaN)
       }),
     ],
-  ])('with %s ends the session, and what follows is not heard', (_, bytes) => {
+  ])('with %s closes the session, and later frames are ignored', (_, bytes) => {
     const ear = new Ear().hear(bytes).hear(textFrame(MESSAGE.call, '{"method":"status"}', 2))
     expect([ear.closed, ear.calls, ear.failures]).toEqual([true, [], []])
   })
 
-  test('of any bytes at all is heard or ends the session; the engine lives on', () => {
+  test('of arbitrary bytes is handled or closes the session, without failing the engine', () => {
     let heard = 0
     fc.assert(
       fc.property(fc.oneof(badBytes(goodFrame), meddled(goodFrame), goodFrame), bytes => {

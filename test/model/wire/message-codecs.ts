@@ -1,4 +1,4 @@
-/** The codecs of which recorded-messages.json has bytes, and how what they read is compared. */
+/** The codecs covered by recorded-messages.json, and helpers that compare decoded values. */
 
 import { createHash } from 'node:crypto'
 import { decodeAdmission, encodeAdmission } from '../../../src/adapters/network/admission-messages.ts'
@@ -33,7 +33,7 @@ const whole = <T>(layout: Layout<T>): Codec<T> => ({
   write: value => encode(layout, value),
   read: bytes => decode(layout, bytes),
 })
-/** Its receivers pass over bytes that follow it. */
+/** Creates a codec that ignores trailing bytes. */
 const leading = <T>(layout: Layout<T>): Codec<T> => ({
   ...whole(layout),
   read: bytes => layout.read(new ByteReader(bytes)),
@@ -74,7 +74,7 @@ export const CODECS: Readonly<Record<string, Codec>> = {
   epochs: { write: (epochs: Epochs) => epochs.encode(), read: Epochs.decode },
 }
 
-/** A value as JSON can hold it, with the fields in the order of their names. */
+/** Converts a value to a JSON-compatible form with sorted keys. */
 export function shown(value: unknown): unknown {
   if (value instanceof Uint8Array) return `0x${Buffer.from(value).toString('hex')}`
   if (typeof value === 'number') return Number.isFinite(value) ? value + 0 : String(value)
@@ -92,7 +92,7 @@ export function shown(value: unknown): unknown {
   )
 }
 
-/** What a codec reads, or that it refuses the bytes. */
+/** Returns the decoded value, or 'refused' if the codec rejects the bytes. */
 export function verdictOf(codec: Codec, bytes: Uint8Array): unknown {
   try {
     return shown(codec.read(bytes))
@@ -103,7 +103,7 @@ export function verdictOf(codec: Codec, bytes: Uint8Array): unknown {
   }
 }
 
-/** A hash of the verdicts on the bytes when they are longer, cut at each place, or have other bytes there. */
+/** Hashes the decode results for extended, truncated and mutated versions of the bytes. */
 export function verdictsOnDamage(codec: Codec, bytes: Uint8Array): string {
   const damaged = [Uint8Array.of(...bytes, 0)]
   for (const [at, byte] of bytes.entries()) {

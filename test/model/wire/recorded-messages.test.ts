@@ -1,7 +1,7 @@
 /**
- * Nodes of released versions share a mesh with this one, so each kind of message keeps its bytes. recorded-messages.json has what their
- * codecs wrote, what they read there, and a hash of what they made of the same bytes when damaged. It is never written anew; a new kind gets
- * a new line.
+ * Message formats must not change, because released versions share a mesh with this one. recorded-messages.json holds
+ * their encoded bytes, the decoded values and a hash of the results for damaged bytes. Never regenerate the file. Add a
+ * line for each new message kind.
  */
 
 import { readFileSync } from 'node:fs'
@@ -15,7 +15,7 @@ const RECORDED: Recorded[] = JSON.parse(
 )
 
 test.each(RECORDED)(
-  '%s %s is read, written and refused as it was recorded',
+  '%s %s decodes, encodes and handles damage as recorded',
   (name, _, hex, damage, value) => {
     const codec = CODECS[name] as Codec
     const bytes = Uint8Array.from(Buffer.from(hex, 'hex'))

@@ -24,7 +24,7 @@ const step = fc.record({
   ),
 })
 
-/** The steps, one after the other, by this writer. */
+/** Applies the steps sequentially as the writer `by`. */
 const withSteps = (from: Setting, steps: readonly { entry: string; value: unknown }[], by: string): Setting =>
   steps.reduce((setting, each, i) => changed(setting, { ...each, version: null }, `${by}-${i}`, i), from)
 
@@ -36,7 +36,7 @@ const branches = fc
   })
 
 describe('a shared setting', () => {
-  test('is the same however its branches are joined', () => {
+  test('converges in any merge order', () => {
     fc.assert(
       fc.property(branches, ([a, b, c]) => {
         const text = settingText(joined(joined(a, b), c))
@@ -47,7 +47,7 @@ describe('a shared setting', () => {
     )
   })
 
-  test('comes back from its text', () => {
+  test('round-trips through its text form', () => {
     fc.assert(
       fc.property(branches, ([a]) => {
         expect(settingText(readSetting(settingText(a)))).toBe(settingText(a))
@@ -56,7 +56,7 @@ describe('a shared setting', () => {
     )
   })
 
-  test('has the entries that either side of a cut has added', () => {
+  test('keeps the entries added on both sides of a partition', () => {
     const a = changed(NO_SETTING, { entry: 'a', value: 1, version: null }, 'w1-0', 1)
     const b = changed(NO_SETTING, { entry: 'b', value: 2, version: null }, 'w2-0', 1)
     expect([...entriesOf(joined(a, b))]).toEqual([
@@ -65,7 +65,7 @@ describe('a shared setting', () => {
     ])
   })
 
-  test('keeps an entry removed that the other side has changed, until it is made again', () => {
+  test('lets a removal win over concurrent edits, until the entry is recreated', () => {
     const base = changed(NO_SETTING, { entry: 'key', value: 1, version: null }, 'w-0', 1)
     const removed = changed(base, { entry: 'key', value: null, version: 'w-0' }, 'w1-1', 2)
     const edited = withSteps(
@@ -80,7 +80,7 @@ describe('a shared setting', () => {
     expect(entriesOf(joined(again, edited)).get('key')).toEqual({ value: 5, version: 'w-9' })
   })
 
-  test('forgets what was removed a year ago', () => {
+  test('drops tombstones after a year', () => {
     const removed = withSteps(
       NO_SETTING,
       [
@@ -93,7 +93,7 @@ describe('a shared setting', () => {
     expect(changed(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR + 2).size).toBe(1)
   })
 
-  test('refuses any text of another form', () => {
+  test('parses fuzzed text or throws CorruptBytes', () => {
     const text = settingText(
       withSteps(
         NO_SETTING,

@@ -56,7 +56,7 @@ function writeWhole(out: ByteWriter, { handle, kind, startedAt, endedAt, body, f
 }
 
 describe('a run', () => {
-  test('arrives as it was sent, with its payload in place, also one of many', () => {
+  test('round-trips in a batch without copying its payload', () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(run, payload, fc.nat(5)), { maxLength: 5 }), list => {
         const bytes = written(out => {
@@ -92,7 +92,7 @@ describe('a run', () => {
     priority: 0,
   }
 
-  test('may have the longest payload, and none longer', () => {
+  test('accepts the maximum payload size and rejects a larger one', () => {
     const longest = new Uint8Array(PAYLOAD_BYTES_MAX + 1)
     const fits = written(out => writeRun(out, plain, longest, 0, PAYLOAD_BYTES_MAX))
     const { payloadStart, payloadEnd } = readRun(new ByteReader(fits))
@@ -101,7 +101,7 @@ describe('a run', () => {
     expect(() => readRun(new ByteReader(long))).toThrow(/at most/)
   })
 
-  test('is corrupt wherever it is cut', () => {
+  test('is rejected when truncated at any byte', () => {
     const bytes = written(out =>
       writeRun(out, { ...plain, fence: '1-2', priority: 5 }, Uint8Array.of(1, 2, 3), 0, 3),
     )
@@ -110,7 +110,7 @@ describe('a run', () => {
     }
   })
 
-  test('any bytes at all give one or CorruptBytes', () => {
+  test('decodes from arbitrary bytes or throws CorruptBytes', () => {
     const good = fc
       .tuple(run, payload)
       .map(([each, text]) => written(out => writeRun(out, each, text, 0, text.length)))
@@ -130,7 +130,7 @@ describe('a run', () => {
 })
 
 describe('an outcome', () => {
-  test('arrives as it was sent, also one of many', () => {
+  test('round-trips in a batch', () => {
     fc.assert(
       fc.property(fc.array(outcome, { maxLength: 5 }), list => {
         const reader = new ByteReader(written(out => list.forEach(each => void writeWhole(out, each))))
@@ -182,7 +182,7 @@ describe('an outcome', () => {
     expect(() => readOutcome(new ByteReader(bytes))).toThrow(why)
   })
 
-  test('is corrupt wherever it is cut', () => {
+  test('is rejected when truncated at any byte', () => {
     const bytes = written(out => writeOutcome(out, 300, 'completed', 1, 2, '"é"', [Uint8Array.of(1, 2)]))
     for (let length = 0; length < bytes.length; length++) {
       expect(() => readOutcome(new ByteReader(bytes.subarray(0, length))), String(length)).toThrow(
@@ -191,7 +191,7 @@ describe('an outcome', () => {
     }
   })
 
-  test('any bytes at all give one or CorruptBytes', () => {
+  test('decodes from arbitrary bytes or throws CorruptBytes', () => {
     let decoded = 0
     fc.assert(
       fc.property(badBytes(outcome.map(each => written(out => writeWhole(out, each)))), bytes => {
@@ -209,12 +209,12 @@ describe('an outcome', () => {
 })
 
 describe('errorText', () => {
-  test('leaves an error as it is while it is short', () => {
+  test('leaves a short error unchanged', () => {
     const error = { name: 'E', message: 'no', code: 'X', stack: 'at a\nat b', field: undefined }
     expect(JSON.parse(errorText(error))).toEqual({ name: 'E', message: 'no', code: 'X', stack: 'at a\nat b' })
   })
 
-  test('cuts a long one to the size in which it is kept, whatever it is made of', () => {
+  test('truncates a long error to the size limit, for any characters', () => {
     const text = fc.oneof(
       fc
         .constantFrom('x', 'é', '\n', '"', '\u0000', '\ud800', '🙂')
@@ -236,7 +236,7 @@ describe('errorText', () => {
     expect(Buffer.byteLength(long)).toBeLessThan(ERROR_BYTES_MAX)
   })
 
-  test('keeps the two ends of what a command printed, within the same size', () => {
+  test('keeps the start and end of command output within the size limit', () => {
     const text = fc.record({
       char: fc.constantFrom('x', 'é', '\n', '"', '\u0000', '\ud800', '🙂'),
       length: fc.nat(70_000),
@@ -254,7 +254,7 @@ describe('errorText', () => {
       }),
       runs(200),
     )
-    // The other stream gets the room that a short one leaves.
+    // A short stream leaves its unused space to the other stream.
     const one = JSON.parse(
       errorText({ name: 'E', message: 'no', stdout: 'x'.repeat(1e5), stderr: 'all of it' }),
     )

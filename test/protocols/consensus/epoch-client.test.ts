@@ -7,7 +7,7 @@ import type { RaftOutput } from '../../../src/protocols/consensus/raft/output.ts
 import { Raft } from '../../../src/protocols/consensus/raft/raft.ts'
 import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
 
-/** Has an answer within the time. */
+/** Sends a request and returns the response, or undefined after `ms`. */
 async function asked(world: EpochWorld, id: string, steps: Parameters<EpochWorld['ask']>[1], ms = 10_000) {
   let told: readonly EpochAnswer[] | undefined
   world.ask(id, steps, answers => {
@@ -17,27 +17,30 @@ async function asked(world: EpochWorld, id: string, steps: Parameters<EpochWorld
   return told
 }
 
-test.each([1, 2, 3, 5])('with %i stores each gets an epoch, and learns what was committed', async count => {
-  const world = new EpochWorld(count, count)
-  await world.start()
-  await world.clock.advanceBy(20_000)
-  const [first, last] = [idOf(0), idOf(count - 1)]
-  const mine = await asked(world, last, [{ kind: 'acquire', range: 7, after: 0, holder: startOf(last, 1) }])
-  expect(mine).toMatchObject([{ range: 7, ok: true, epoch: 1 }])
-  const marks = marksOf(startOf(last, 1), 12)
-  expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
-    { ok: true },
-  ])
-  const next = { kind: 'acquire', range: 7, holder: startOf(first, 2) } as const
-  expect(await asked(world, first, [{ ...next, after: 0 }])).toMatchObject([{ ok: false, epoch: 1 }])
-  expect(await asked(world, first, [{ ...next, after: 1 }])).toMatchObject([{ ok: true, epoch: 2, marks }])
-  expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
-    { ok: false, epoch: 2 },
-  ])
-  expect(await asked(world, last, [{ kind: 'look', range: 7, epoch: 2 }])).toMatchObject([{ ok: true }])
-})
+test.each([1, 2, 3, 5])(
+  'with %i members, a new epoch holder learns earlier commits and fences the old holder',
+  async count => {
+    const world = new EpochWorld(count, count)
+    await world.start()
+    await world.clock.advanceBy(20_000)
+    const [first, last] = [idOf(0), idOf(count - 1)]
+    const mine = await asked(world, last, [{ kind: 'acquire', range: 7, after: 0, holder: startOf(last, 1) }])
+    expect(mine).toMatchObject([{ range: 7, ok: true, epoch: 1 }])
+    const marks = marksOf(startOf(last, 1), 12)
+    expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
+      { ok: true },
+    ])
+    const next = { kind: 'acquire', range: 7, holder: startOf(first, 2) } as const
+    expect(await asked(world, first, [{ ...next, after: 0 }])).toMatchObject([{ ok: false, epoch: 1 }])
+    expect(await asked(world, first, [{ ...next, after: 1 }])).toMatchObject([{ ok: true, epoch: 2, marks }])
+    expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
+      { ok: false, epoch: 2 },
+    ])
+    expect(await asked(world, last, [{ kind: 'look', range: 7, epoch: 2 }])).toMatchObject([{ ok: true }])
+  },
+)
 
-test('has a leader from the start, and costs a few messages an hour until it is needed', async () => {
+test('an idle group has a leader and sends only a few messages per minute', async () => {
   const world = new EpochWorld(7, 3)
   await world.start()
   await world.clock.advanceBy(20_000)
@@ -52,7 +55,7 @@ test('has a leader from the start, and costs a few messages an hour until it is 
   expect(world.clock.monotonic() - from).toBeLessThan(100)
 })
 
-test('of one founder is that of three before anybody needs it: the founder may be lost then', async () => {
+test('an idle group grows from one voter to three and survives the loss of the first', async () => {
   const world = new EpochWorld(8, 1)
   await world.start()
   for (const id of [1, 2].map(idOf)) {
@@ -68,7 +71,7 @@ test('of one founder is that of three before anybody needs it: the founder may b
   expect(await asked(world, idOf(1), steps)).toMatchObject([{ ok: true, epoch: 1 }])
 })
 
-test('goes on when the leader dies, at once if the view says so', async () => {
+test('the group recovers within a second when membership reports the leader dead', async () => {
   const world = new EpochWorld(4, 3)
   await world.start()
   await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
@@ -81,7 +84,7 @@ test('goes on when the leader dies, at once if the view says so', async () => {
   expect(world.clock.monotonic() - from).toBeLessThan(1000)
 })
 
-test('all stores know after a restart that strict tasks were there, before anybody leads', async () => {
+test('after a restart, members know that the group was used before a leader is elected', async () => {
   const world = new EpochWorld(5, 3)
   await world.start()
   await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
@@ -94,7 +97,7 @@ test('all stores know after a restart that strict tasks were there, before anybo
   expect(world.up.map(({ service }) => service?.group.isUsed)).toEqual([true, true, true])
 })
 
-test('a store takes the place of one that is gone, and a lost majority then means another pair', async () => {
+test('a new member replaces a gone voter, so the group survives another crash', async () => {
   const world = new EpochWorld(5, 3)
   await world.start()
   await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
@@ -115,7 +118,7 @@ test('a store takes the place of one that is gone, and a lost majority then mean
   expect(told).toMatchObject([{ ok: true, epoch: 2 }])
 })
 
-test('without a majority nobody is answered, until the group is begun anew', async () => {
+test('without a majority, requests get no response until the group is reset', async () => {
   const world = new EpochWorld(6, 3)
   await world.start()
   await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
@@ -129,7 +132,7 @@ test('without a majority nobody is answered, until the group is begun anew', asy
   const look = await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 1 }])
   const epoch = look?.[0]?.epoch as number
   expect(epoch).toBeGreaterThan(1000)
-  // The others come back, and learn.
+  // The other members restart and learn of the new group.
   const back = Promise.all([1, 2].map(i => world.boot(idOf(i))))
   await world.clock.advanceBy(10_000)
   await back
@@ -140,7 +143,7 @@ test('without a majority nobody is answered, until the group is begun anew', asy
   expect(world.of(idOf(1)).service?.group.voters).toHaveLength(3)
 })
 
-test('a leader that is lost as it goes on with one other voter is missed, though two of the former three are there', async () => {
+test('losing the leader while shrinking from three voters to two is reported as lost quorum', async () => {
   const world = new EpochWorld(7, 3)
   await world.start()
   const steps = [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }] as const
@@ -148,7 +151,7 @@ test('a leader that is lost as it goes on with one other voter is missed, though
   const leader = world.leader as string
   const [kept, dropped] = [0, 1, 2].map(idOf).filter(id => id !== leader) as [string, string]
   const groupOf = (id: string) => world.of(id).service?.group as Group
-  // The change reaches one voter, whose answer does not come back.
+  // The change reaches one voter, whose response is lost.
   world.cuts.add(`${kept}>${leader}`).add(`${leader}>${dropped}`)
   world.gone.add(dropped)
   groupOf(leader).viewChanged()
@@ -156,7 +159,7 @@ test('a leader that is lost as it goes on with one other voter is missed, though
   world.gone.delete(dropped)
   expect(groupOf(kept).missed).toBeUndefined()
   world.crash(leader)
-  // After a start it knows of less that is committed than the other one.
+  // After its restart, `kept` has a lower commit index than `dropped`.
   world.crash(kept)
   const booting = world.boot(kept)
   await world.clock.advanceBy(200)
@@ -174,7 +177,7 @@ test('a leader that is lost as it goes on with one other voter is missed, though
   for (const id of [kept, dropped]) expect(groupOf(id).missed).toBeUndefined()
 })
 
-test('a change of voters that a later leader has dropped is forgotten, though its place in the log is not reached', async () => {
+test('a voter change proposed in an earlier term is ignored', async () => {
   const world = new EpochWorld(8, 3)
   await world.start()
   await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 0 }])
@@ -187,7 +190,7 @@ test('a change of voters that a later leader has dropped is forgotten, though it
   expect(group.missed?.away).toEqual([idOf(7)])
 })
 
-test('a store that crashes before the state of a new group has come keeps nothing of the former one', async () => {
+test('a member that crashes while joining a new group keeps no log from the old group', async () => {
   const world = new EpochWorld(9, 1)
   const { store } = world.of(idOf(0))
   const kept = (generation: number, terms: readonly number[], from: number) => {
@@ -210,7 +213,7 @@ test('a store that crashes before the state of a new group has come keeps nothin
   expect(done).toMatchObject([{ entries: [{}, {}, {}] }, { generation: { number: 1 }, entries: [] }])
 })
 
-test('in random worlds an epoch has one holder, who knows all that was committed before', async () => {
+test('under random faults, each epoch has one holder, which knows all earlier commits', async () => {
   let answered = 0
   for (let seed = 1; seed <= SEEDS; seed++) {
     const count = 1 + (seed % 5)
@@ -219,7 +222,7 @@ test('in random worlds an epoch has one holder, who knows all that was committed
     const pick = () => idOf(Math.floor(random.float() * count))
     await world.start()
     world.lossRate = seed % 3 === 0 ? 0.1 : 0
-    /** By store: the epoch that it holds of each range, and its changes. */
+    /** The last known epoch for each holder and range. */
     const held = new Map<string, number>()
     let n = 0
     for (let step = 0; step < 150; step++) {
@@ -271,7 +274,7 @@ test('the log is written in order when a new leader proposes from within its own
   const world = new EpochWorld(3, 3)
   const { take } = Raft.prototype
   let hasProposed = false
-  // The output in which the leader first may act has an entry. The waiting requests are proposed behind that entry.
+  // Put an entry in the first output of the active leader. The waiting requests are proposed after that entry.
   using _ = vi.spyOn(Raft.prototype, 'take').mockImplementation(function (this: Raft) {
     if (this.mayAct && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
     return take.call(this)

@@ -1,6 +1,6 @@
 /**
- * Stores of a mesh that agree on epochs, over simulated disks and a network that loses, delays and cuts. A judge holds to what the epochs are
- * for: an epoch has one holder, and whoever holds a later one was told of everything that was committed before.
+ * Simulates members that agree on epochs over faulty disks and a faulty network. It checks that each epoch has one
+ * holder, and that the holder learns every commit of earlier epochs.
  */
 
 import { SeededRandom } from '../../../sim/seeded-random.ts'
@@ -29,7 +29,7 @@ interface Node {
   boot: number
 }
 
-/** By range: the marks that were committed under each epoch, and its holder. */
+/** The holder and the committed marks of each epoch of one range. */
 interface Truth {
   readonly holders: Map<number, string>
   readonly committed: Array<{ readonly epoch: number; readonly actor: string; readonly n: number }>
@@ -40,13 +40,13 @@ export class EpochWorld {
   readonly random: SeededRandom
   readonly nodes = new Map<string, Node>()
   readonly cuts = new Set<string>()
-  /** Stores that left for ever. */
+  /** The members that have left permanently. */
   readonly gone = new Set<string>()
   lossRate = 0
   readonly #truth = new Map<number, Truth>()
   readonly #founders: readonly string[]
   answered = 0
-  /** Messages so far. */
+  /** The number of messages sent. */
   sent = 0
 
   constructor(seed: number, count: number) {
@@ -159,7 +159,7 @@ export function idOf(i: number): string {
   return (i + 1).toString(16).padStart(32, '0')
 }
 
-/** The holder, or the actor, of a store's boot. */
+/** Returns the holder and actor ID for one boot of a member. */
 export function startOf(id: string, boot: number): string {
   return `${id.slice(-8)}${boot.toString(16).padStart(8, '0')}`
 }

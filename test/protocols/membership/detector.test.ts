@@ -71,7 +71,7 @@ class Bench {
   }
 }
 
-test('probes each member once a round, one an interval', () => {
+test('probes one member per interval and every member once per round', () => {
   const bench = new Bench(6)
   bench.answers = () => true
   bench.run(5000)
@@ -80,7 +80,7 @@ test('probes each member once a round, one an interval', () => {
   expect(bench.confirmed).toEqual([])
 })
 
-test('rests between probes where it may, and not while somebody is suspected', () => {
+test('probes less often when idle, but still detects a failure', () => {
   const bench = new Bench(3, 5000)
   bench.answers = () => true
   bench.run(20_000)
@@ -90,7 +90,7 @@ test('rests between probes where it may, and not while somebody is suspected', (
   expect(bench.failed).toEqual([storeId(2)])
 })
 
-test('asks three others when there is no answer, and suspects only after they had their time', () => {
+test('probes indirectly through three members before suspecting a silent member', () => {
   const bench = new Bench(6)
   bench.run(1000 + lan.ackMs)
   const [first] = bench.pings
@@ -103,7 +103,7 @@ test('asks three others when there is no answer, and suspects only after they ha
   expect(bench.confirmed).toContain(first?.store)
 })
 
-test('an answer through a helper is an answer', () => {
+test('an indirect ack prevents suspicion', () => {
   const bench = new Bench(6)
   bench.run(1000 + lan.ackMs)
   const [first] = bench.through
@@ -112,13 +112,13 @@ test('an answer through a helper is an answer', () => {
   expect(bench.confirmed).not.toContain(first?.store)
 })
 
-test('asks first through members that may reach it, then through all', () => {
+test('prefers helpers that are likely to reach the suspect, then tries all', () => {
   const bench = new Bench(9)
   const [suspected, ...others] = [...bench.records.keys()].slice(1) as [StoreId, ...StoreId[]]
   bench.answers = store => store !== suspected
   const suspect = (store: StoreId, by: StoreId): boolean =>
     bench.detector.suspected(store, 1, 0, by, bench.now)
-  // Two suspect it, and two are suspected themselves.
+  // Two members suspect the target, and two others are suspects themselves.
   for (const other of others.slice(0, 2)) suspect(suspected, other)
   for (const other of others.slice(2, 4)) suspect(other, suspected)
   bench.run(30_000)
@@ -128,10 +128,10 @@ test('asks first through members that may reach it, then through all', () => {
   expect(bench.failed).toContain(suspected)
 })
 
-test('fails no member before others could answer for it, however many are suspected at once', () => {
+test('declares no member failed before indirect probes complete, even with many suspects', () => {
   const bench = new Bench(40)
   const stores = [...bench.records.keys()].slice(1)
-  // We suspect most of them by now, and have probed each often, but not through others since.
+  // By now most members are suspects. They have had many direct probes, but no recent indirect ones.
   bench.run(25_000)
   const accusedAt = bench.now
   for (const suspected of stores)
@@ -147,7 +147,7 @@ test('fails no member before others could answer for it, however many are suspec
   }
 })
 
-test('doubts itself when helpers keep silent, and not when they say that they failed, too', () => {
+test('local health worsens when helpers are silent, but not when they send nacks', () => {
   const silent = new Bench(6)
   silent.run(2100)
   expect(silent.detector.health).toBeGreaterThan(0)
@@ -160,7 +160,7 @@ test('doubts itself when helpers keep silent, and not when they say that they fa
   expect(honest.detector.health).toBe(0)
 })
 
-test('fails a silent member after the suspicion, and not before its shortest time', () => {
+test('declares a silent member failed only after the suspicion timeout', () => {
   const bench = new Bench(6)
   const dead = storeId(3)
   bench.answers = store => store !== dead
@@ -170,13 +170,13 @@ test('fails a silent member after the suspicion, and not before its shortest tim
   for (const voter of [1, 2, 4]) bench.detector.suspected(dead, 1, 0, storeId(voter), bench.now)
   bench.run(4200)
   expect(bench.failed).toEqual([dead])
-  // It is probed no more.
+  // A failed member is no longer probed.
   bench.pings.length = 0
   bench.run(12_000)
   expect(bench.pings.map(({ store }) => store)).not.toContain(dead)
 })
 
-describe('D1: a member that heard the suspect', () => {
+describe('D1: a member that received a message from the suspect', () => {
   test('withdraws its confirmation, and the suspicion ends if it was the only one', () => {
     const bench = new Bench(6)
     bench.answers = store => store !== storeId(3)
@@ -208,8 +208,8 @@ describe('D1: a member that heard the suspect', () => {
   })
 })
 
-describe('D2: time in which we did not listen', () => {
-  /** Suspected by all, and about to fail. */
+describe('D2: a local pause', () => {
+  /** Returns a detector whose member 3 is suspected by several members and about to fail. */
   function suspected(): Bench {
     const bench = new Bench(6)
     bench.answers = store => store !== storeId(3)
@@ -220,7 +220,7 @@ describe('D2: time in which we did not listen', () => {
 
   test('counts against no member', () => {
     const bench = suspected()
-    // Two seconds pass at once, several times: the suspicion would have run out.
+    // Jump two seconds several times, which would normally expire the suspicion.
     for (let i = 0; i < 4; i++) {
       bench.now += 2000
       bench.detector.beat(bench.now, 2000)
@@ -231,17 +231,17 @@ describe('D2: time in which we did not listen', () => {
     expect(bench.failed).toEqual([storeId(3)])
   })
 
-  test('ends the suspicions if it was a sleep: members that were silent before it may be back', () => {
+  test('clears suspicions if it is long enough to be a suspend', () => {
     const bench = suspected()
     bench.now += 3000
     bench.detector.beat(bench.now, 3000)
     expect(bench.detector.isSuspect(storeId(3))).toBe(false)
     expect(bench.cleared).toEqual([storeId(3)])
-    // Its network comes back later than the machine wakes up: meanwhile no member answers.
+    // The network recovers some time after the machine wakes, so no member responds at first.
     bench.answers = () => false
     bench.run(12_000)
     expect(bench.failed).toEqual([])
-    // A member that stays silent is detected all the same.
+    // A member that stays silent is still detected.
     bench.answers = store => store !== storeId(3)
     bench.run(60_000)
     expect(bench.failed).toEqual([storeId(3)])
@@ -272,7 +272,7 @@ test('D4: a suspicion of another boot or incarnation has no effect, and a refuta
   expect(bench.cleared).toEqual([storeId(3)])
 })
 
-test('probes for others: says so when there is no answer, passes one on, and does only so many at a time', () => {
+test('a helper relays acks, sends nacks and limits concurrent indirect probes', () => {
   const bench = new Bench(6)
   bench.detector.probeFor('n1', 71, storeId(3), 0)
   bench.detector.probeFor('n1', 72, storeId(4), 0)
@@ -284,14 +284,14 @@ test('probes for others: says so when there is no answer, passes one on, and doe
   expect(bench.nacks).toEqual([72])
 })
 
-test('asks through others before the end: a member that only we cannot reach does not fail', () => {
+test('indirect probes clear a suspect that only this node cannot reach', () => {
   const bench = new Bench(6)
   const cutOff = storeId(3)
   bench.answers = store => store !== cutOff
   bench.run(8000)
   expect(bench.confirmed).toEqual([cutOff])
   for (const voter of [1, 2, 4]) bench.detector.suspected(cutOff, 1, 0, storeId(voter), bench.now)
-  // Every other question through a helper is lost; there are many near the end of the suspicion.
+  // Half of the indirect probes are lost, but many are sent before the suspicion expires.
   bench.through.length = 0
   let questions = 0
   for (let i = 0; i < 200 && bench.failed.length === 0 && bench.cleared.length === 0; i++) {

@@ -8,7 +8,7 @@ function others(mesh: MeshOfTest, ...dead: MemberOfTest[]): MemberOfTest[] {
   return mesh.members.filter(member => !dead.includes(member))
 }
 
-/** Checks each second: some members are suspected, and none is away. */
+/** Asserts every second that all members are live, and finally that at least one suspicion occurred. */
 async function nobodyIsAway(mesh: MeshOfTest, seconds: number): Promise<void> {
   const { members } = mesh
   let wrong = 0
@@ -21,7 +21,7 @@ async function nobodyIsAway(mesh: MeshOfTest, seconds: number): Promise<void> {
 }
 
 for (const count of [2, 3, 10, 30]) {
-  test(`a crash among ${count} is seen by all within a second and the spread`, async () => {
+  test(`a crash among ${count} members is detected within a second and then spreads to all`, async () => {
     const mesh = new MeshOfTest(`crash ${count}`)
     const members = await mesh.mesh(count)
     await mesh.run(5000)
@@ -34,7 +34,7 @@ for (const count of [2, 3, 10, 30]) {
     expect(left.every(member => member.it.suspects.length === 0)).toBe(true)
   })
 
-  test(`a power cut among ${count} is seen within the bounds of a suspicion`, async () => {
+  test(`a power failure among ${count} members is detected within the suspicion timeout`, async () => {
     const mesh = new MeshOfTest(`silence ${count}`)
     const members = await mesh.mesh(count)
     await mesh.run(5000)
@@ -43,11 +43,11 @@ for (const count of [2, 3, 10, 30]) {
     const left = others(mesh, dead)
     const min = suspicionMsMin(LAN, count)
     const first = await mesh.until(() => left.some(member => member.sees(dead) !== 'live'), 60_000)
-    // It is probed at the latest in the second round, and tried for no more than the longest suspicion.
+    // The member is probed by the second round, and the suspicion lasts at most its maximum timeout.
     expect(first).toBeGreaterThan(min)
     expect(first).toBeLessThan(Math.min(2 * count, 20) * LAN.probeMs + suspicionMsMax(LAN, count))
     await mesh.until(() => left.every(member => member.sees(dead) === 'away'), 2000)
-    // `gone` comes later, and at all members.
+    // Later, every member marks the dead member as `gone`.
     await mesh.until(() => left.every(member => member.sees(dead) === 'gone'), 62_000)
     expect(new Set(left.map(member => member.it.viewId)).size).toBe(1)
   })
@@ -67,7 +67,7 @@ for (const [count, dead] of [
   })
 }
 
-test('a node that is cut off from both others has not seen them crash', async () => {
+test('a partitioned node does not mistake the partition for crashes', async () => {
   const mesh = new MeshOfTest('cut off from both')
   const [a, b, c] = (await mesh.mesh(3)) as [MemberOfTest, MemberOfTest, MemberOfTest]
   await mesh.run(5000)
@@ -94,7 +94,7 @@ test('ten of thirty lose their power at once, and the others agree on it', async
 })
 
 for (const count of [2, 3, 4, 10]) {
-  test(`with 30 % loss for ten minutes no healthy one of ${count} is away`, async () => {
+  test(`with 30 percent loss for ten minutes, none of ${count} healthy members is marked away`, async () => {
     const mesh = new MeshOfTest(`loss of ${count}`)
     await mesh.mesh(count)
     const { hosts } = mesh.switch
@@ -115,7 +115,7 @@ test('a member whose refutation was lost refutes again, as long as it is suspect
     { loss: 1 },
   )
   await mesh.until(() => suspecting() === others.length, 20_000)
-  // By then its news has been sent as often as any.
+  // By then the refutation has used up its retransmissions.
   await mesh.run(1000)
   heal()
   await mesh.until(() => suspecting() === 0, 1000)
@@ -146,7 +146,7 @@ test('no member is away after one-way loss between two of three, while each link
   }
 })
 
-test('with halves that only five of twenty-five can both reach, no member is away', async () => {
+test('no member is marked away in a partial partition that 5 of 25 members bridge', async () => {
   const mesh = new MeshOfTest('halves 2 8')
   const members = await mesh.mesh(25)
   const hosts = members.map(({ host }) => host)
@@ -154,7 +154,7 @@ test('with halves that only five of twenty-five can both reach, no member is awa
   await nobodyIsAway(mesh, 60)
 })
 
-test('a link that flips every 20 s leaves one view once it rests', async () => {
+test('views converge after a link stops flapping', async () => {
   const mesh = new MeshOfTest('flip-flop')
   const members = await mesh.mesh(5)
   const [a, ...rest] = members.map(member => member.host)
@@ -167,7 +167,7 @@ test('a link that flips every 20 s leaves one view once it rests', async () => {
   await mesh.until(() => mesh.agreed(), 10_000)
 })
 
-test('a node whose machine stands still for three seconds suspects no member, and is not away', async () => {
+test('a node suspended for three seconds suspects no member and stays live', async () => {
   const mesh = new MeshOfTest('pause')
   const members = await mesh.mesh(5)
   const [a] = members as [MemberOfTest]
@@ -182,7 +182,7 @@ test('a node whose machine stands still for three seconds suspects no member, an
   }
 })
 
-test('a node that stops in an orderly way is away at once', async () => {
+test('a node that stops gracefully is marked away within a second', async () => {
   const mesh = new MeshOfTest('stop')
   const members = await mesh.mesh(4)
   const last = members[3] as MemberOfTest
@@ -190,7 +190,7 @@ test('a node that stops in an orderly way is away at once', async () => {
   await mesh.until(() => others(mesh, last).every(member => member.sees(last) === 'away'), 1000)
 })
 
-test('a partition heals into one view, also of members that were thought away or gone', async () => {
+test('views converge after a partition, even if members were marked gone', async () => {
   const mesh = new MeshOfTest('heal')
   const members = await mesh.mesh(6)
   const hosts = members.map(member => member.host)

@@ -8,7 +8,7 @@ import { MembershipDisk } from '../../../src/protocols/membership/persistence.ts
 import { TIMINGS } from '../../../src/protocols/membership/timings.ts'
 import { recordOf, storeId } from '../../support/membership.ts'
 
-/** A founder among three, whose disk syncs on the test's command. */
+/** Creates the bootstrapper for one of three members. The test controls when its disk syncs. */
 function bench() {
   const sights = { mayFound: true }
   const sent: FoundingMessage[] = []
@@ -52,7 +52,7 @@ function bench() {
   const founder = new Founder(
     {
       random: new SeededRandom('founder'),
-      // All that a founder asks of the members is our own record.
+      // The bootstrapper reads only the local member record.
       members: { own: recordOf(1) } as Members,
       peers,
       disk,
@@ -74,7 +74,7 @@ function bench() {
   return { founder, sights, sent, decided, sync, turn, writes: () => writes }
 }
 
-test('a promise and an acceptance are told only when they are on disk (F1)', async () => {
+test('a promise and an acceptance are sent only after they are persisted (F1)', async () => {
   const { founder, sent, sync, turn, writes } = bench()
   const ballot = { counter: 1, store: storeId(2) }
   founder.receive(storeId(2), { type: 'prepare', ballot, expect: 3, seen: [] }, 0)
@@ -92,9 +92,9 @@ test('a promise and an acceptance are told only when they are on disk (F1)', asy
   expect(sent.map(({ type }) => type)).toEqual(['promise', 'accepted'])
 })
 
-test('a prepare is sent when the own promise is on disk, and the decree is told when the own acceptance is', async () => {
+test('a proposer persists its own promise before prepare, and its own acceptance before accept', async () => {
   const { founder, sent, decided, sync, turn } = bench()
-  // All are connected: it waits for the view to settle, and then for its turn.
+  // All peers are connected. The proposer waits for the view to settle and then for its turn.
   founder.beat(TIMINGS.lan.foundingSettleMs)
   founder.beat(TIMINGS.lan.foundingSettleMs + 2 * TIMINGS.lan.helloMs)
   await turn()
@@ -113,7 +113,7 @@ test('a prepare is sent when the own promise is on disk, and the decree is told 
   expect(decided).toHaveLength(1)
 })
 
-test('a store that may not found neither proposes nor promises nor accepts, and does once it may (F5)', async () => {
+test('a member takes no part in Paxos until it is allowed to bootstrap (F5)', async () => {
   const { founder, sights, sent, sync } = bench()
   sights.mayFound = false
   const ballot = { counter: 1, store: storeId(2) }
@@ -133,7 +133,7 @@ test('a store that may not found neither proposes nor promises nor accepts, and 
   expect(sent.map(({ type }) => type)).toEqual(['promise'])
 })
 
-test('a store that may not found still counts the fresh stores (F3)', () => {
+test('a member that may not bootstrap still counts fresh members (F3)', () => {
   const { founder, sights } = bench()
   sights.mayFound = false
   const ballot = { counter: 1, store: storeId(2) }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type MemberOfTest, MeshOfTest } from '../../support/membership-mesh.ts'
 
-/** So many new nodes that have each other's addresses. */
+/** Creates `count` fresh nodes that know each other's addresses. */
 function fresh(mesh: MeshOfTest, count: number, expect: number | undefined): MemberOfTest[] {
   const members = Array.from({ length: count }, () => mesh.add())
   const addresses = members.map(({ host }) => host.address)
@@ -20,7 +20,7 @@ function permutations<T>(items: readonly T[]): T[][] {
   return items.flatMap((item, i) => permutations(items.toSpliced(i, 1)).map(rest => [item, ...rest]))
 }
 
-test('three found one mesh together, in each order of starts', async () => {
+test('three nodes bootstrap one mesh in any start order', async () => {
   for (const order of permutations([0, 1, 2])) {
     const mesh = new MeshOfTest(`found ${order}`)
     const members = fresh(mesh, 3, 3)
@@ -34,7 +34,7 @@ test('three found one mesh together, in each order of starts', async () => {
   }
 })
 
-test('two of three found it without the third, which is admitted later', async () => {
+test('two of three nodes bootstrap a mesh and admit the third later', async () => {
   const mesh = new MeshOfTest('two of three')
   const members = fresh(mesh, 3, 3)
   members[0]!.start()
@@ -46,7 +46,7 @@ test('two of three found it without the third, which is admitted later', async (
   expect(members[1]!.it.meshId).toBe(meshId)
 })
 
-test('a store that is alone of three founds nothing, however long it waits', async () => {
+test('one of three expected nodes never bootstraps alone', async () => {
   const mesh = new MeshOfTest('one of three')
   const members = fresh(mesh, 3, 3)
   members[0]!.start()
@@ -56,7 +56,7 @@ test('a store that is alone of three founds nothing, however long it waits', asy
   expect(members[0]!.it.view.stores).toEqual([])
 })
 
-test('four fresh nodes under expect 3, in all start orders and paces, never found two meshes', async () => {
+test('four fresh nodes with expect 3 never bootstrap two meshes, for any start order and timing', async () => {
   let stopped = 0
   let grown = 0
   for (const order of permutations([0, 1, 2, 3])) {
@@ -82,7 +82,7 @@ test('four fresh nodes under expect 3, in all start orders and paces, never foun
   expect(grown).toBeGreaterThan(0)
 })
 
-test('cuts, losses and crashes while three found never make two meshes, and one is there after healing', async () => {
+test('three nodes bootstrap exactly one mesh despite partitions, loss and crashes', async () => {
   for (let seed = 0; seed < 150; seed++) {
     const mesh = new MeshOfTest(`cut founding ${seed}`)
     const members = fresh(mesh, 3, 3)
@@ -111,7 +111,7 @@ test('cuts, losses and crashes while three found never make two meshes, and one 
   }
 })
 
-test('different expectations are refused on both sides', async () => {
+test('nodes with different expect values reject each other', async () => {
   const mesh = new MeshOfTest('expect differs')
   const [a, b] = fresh(mesh, 2, 2) as [MemberOfTest, MemberOfTest]
   b.options = { ...b.options, expect: 3 }
@@ -122,13 +122,13 @@ test('different expectations are refused on both sides', async () => {
   expect(foundedMeshes(mesh).size).toBe(0)
 })
 
-test('a store that promised keeps to its founding when it is started without expect', async () => {
+test('a bootstrapped member stays in its mesh when restarted without expect', async () => {
   const mesh = new MeshOfTest('bound')
   const [a, b] = fresh(mesh, 2, 3) as [MemberOfTest, MemberOfTest]
   a.start()
   b.start()
   await mesh.until(() => mesh.agreed(), 20_000)
-  // A decree of a third mesh, in which b never took part.
+  // This node bootstraps a separate mesh without b.
   const other = mesh.add()
   other.start()
   await mesh.run(1000)
@@ -140,7 +140,9 @@ test('a store that promised keeps to its founding when it is started without exp
   expect(b.refused).toContain('OTHER_MESH')
 })
 
-/** Three that have a mesh, and `count` that expect three as well, join them, and know each other: not started. */
+/**
+ * Bootstraps a mesh of three, and creates `count` unstarted newcomers with `expect: 3` that are partitioned from it.
+ */
 async function newcomers(mesh: MeshOfTest, count: number) {
   const old = fresh(mesh, 3, 3)
   for (const member of old) member.start()
@@ -154,7 +156,7 @@ async function newcomers(mesh: MeshOfTest, count: number) {
   return { old, late, cut: mesh.switch.partition(hosts(old), hosts(late)) }
 }
 
-test('newcomers that meet each other before they reach the mesh that they join found no other', async () => {
+test('newcomers that meet before reaching the existing mesh do not bootstrap another', async () => {
   for (const [count, cutMs] of [
     [3, 3000],
     [3, 12_000],
@@ -175,7 +177,7 @@ test('newcomers that meet each other before they reach the mesh that they join f
   }
 })
 
-test('a machine that never answers stops no founding for ever', async () => {
+test('an unresponsive machine delays bootstrap but does not block it', async () => {
   const mesh = new MeshOfTest('never answers')
   const members = fresh(mesh, 3, 3)
   const hosts = members.map(({ host }) => host)

@@ -1,6 +1,6 @@
 /**
- * The founding decree under a random explorer: messages are lost, come twice and out of order, stores restart from what they had
- * synced, several propose. At most one value is ever decided. Known bugs, put in, must be caught.
+ * Randomly explores bootstrap Paxos with competing proposers, restarts, and lost, duplicated or reordered messages. At
+ * most one value may be decided. The explorer must also detect injected bugs.
  */
 
 import { expect, test } from 'vitest'
@@ -65,7 +65,7 @@ class Explorer {
     const at = this.below(this.flights.length)
     const flight = this.flights[at]!
     const dice = this.random.float()
-    // Lost, delivered and gone, or delivered and still on its way a second time.
+    // The message is lost, delivered once, or delivered and left in flight as a duplicate.
     if (dice < 0.8) this.flights.splice(at, 1)
     if (dice < 0.15) return
     let { message } = flight
@@ -103,7 +103,7 @@ class Explorer {
   }
 
   restart(i: number): void {
-    // A wiped store under its old name: what F2 excludes.
+    // A wiped member reuses its old ID, which violates F2.
     if (this.bug === 'counts wiped stores' && this.random.float() < 0.5) this.disks[i] = undefined
     this.machines[i] = new Founding(storeId(i), this.count, this.disks[i])
   }
@@ -138,7 +138,7 @@ for (const bug of [
   'own value always',
   'counts wiped stores',
 ] as const) {
-  test(`the explorer catches a founding that ${bug}`, () => {
+  test(`the explorer detects the injected Paxos bug: ${bug}`, () => {
     let caught = false
     for (let seed = 0; seed < 3000 && !caught; seed++) {
       const explorer = new Explorer(seed, 3, bug)
@@ -149,7 +149,7 @@ for (const bug of [
   })
 }
 
-test('a store that sees one fresh store too many takes no further part, also after a restart', () => {
+test('a member that sees too many fresh members stops participating, even after a restart', () => {
   const machine = new Founding(storeId(1), 2)
   machine.receive(storeId(2), {
     type: 'prepare',
@@ -177,7 +177,7 @@ test('a store that sees one fresh store too many takes no further part, also aft
   expect(restarted.state.promised?.counter).toBe(1)
 })
 
-test('a message passes on the fresh stores that its sender has seen', () => {
+test('a message propagates the fresh members that its sender has seen', () => {
   const machine = new Founding(storeId(1), 2)
   const seen = [storeId(2), storeId(3)]
   machine.receive(storeId(2), { type: 'prepare', ballot: { counter: 1, store: storeId(2) }, expect: 2, seen })
@@ -185,7 +185,7 @@ test('a message passes on the fresh stores that its sender has seen', () => {
   expect(machine.bound).toBe(false)
 })
 
-test('another expect, and a ballot in another name, are not answered', () => {
+test("a prepare with a different expect or another member's ballot is ignored", () => {
   const machine = new Founding(storeId(1), 3)
   const ballot = { counter: 1, store: storeId(2) }
   expect(machine.receive(storeId(2), { type: 'prepare', ballot, expect: 2, seen: [] })).toEqual([])
@@ -193,7 +193,7 @@ test('another expect, and a ballot in another name, are not answered', () => {
   expect(machine.bound).toBe(false)
 })
 
-test('ballots are in one order, by counter and then by store', () => {
+test('ballots are ordered by counter and then by member ID', () => {
   const [a, b, c] = [
     { counter: 1, store: storeId(9) },
     { counter: 2, store: storeId(1) },

@@ -1,11 +1,11 @@
-/** After random faults there is one mesh with one view again, and removed stores stay removed. */
+/** After random faults, the mesh must converge to one view, and removed members must stay removed. */
 
 import { expect, test } from 'vitest'
 import { MeshOfTest } from '../../support/membership-mesh.ts'
 
 const SEEDS = 20
 
-test('after any faults the mesh has one view within a minute of rest', async () => {
+test('views converge within a minute after random faults end', async () => {
   for (let seed = 0; seed < SEEDS; seed++) {
     const mesh = new MeshOfTest(`healing ${seed}`)
     const members = await mesh.mesh(3 + (seed % 4))
@@ -27,7 +27,7 @@ test('after any faults the mesh has one view within a minute of rest', async () 
         heals.push(mesh.switch.disturb(hosts, hosts, { loss: 0.3, duplicate: 0.2, late: 0.2 }))
       else if (fault < 0.6) heals.pop()?.()
       else if (!member.isUp) {
-        // One disk is never lost: with all of them the mesh would be, too.
+        // Never wipe the first disk, because losing every disk would destroy the mesh.
         if (member !== members[0] && random.float() < 0.3) member.wipe()
         member.options = { ...member.options, join: hosts.map(({ address }) => address) }
         member.start()
@@ -59,7 +59,7 @@ test('after any faults the mesh has one view within a minute of rest', async () 
   }
 })
 
-/** True if no disk has this store any more. */
+/** Whether the member ID no longer exists on any disk. */
 function isPast(mesh: MeshOfTest, store: string): boolean {
   return !mesh.members.some(member => member.store === store)
 }

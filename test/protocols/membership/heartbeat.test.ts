@@ -4,7 +4,7 @@ import { Heartbeat } from '../../../src/protocols/membership/timings.ts'
 
 const BEAT_MS = 50
 
-/** Beats are recorded as [instant, delay]. */
+/** Starts a heartbeat and records each beat as [time, lateness]. */
 function started() {
   const clock = new VirtualClock()
   const host = { isBusy: true, nextAt: 1000 }
@@ -19,7 +19,7 @@ function started() {
 }
 
 describe('Heartbeat', () => {
-  test('beats often while something is waited for, and else when something is due', async () => {
+  test('beats frequently while busy, and otherwise only at the next deadline', async () => {
     const { clock, host, beats } = started()
     await clock.advanceTo(160)
     expect(beats.map(([at]) => at)).toEqual([51, 102, 153])
@@ -30,7 +30,7 @@ describe('Heartbeat', () => {
     expect(beats.at(-1)).toEqual([1001, 1])
   })
 
-  test('an answer that comes takes the beat with it that waited for it, and news bring one', async () => {
+  test('retime() cancels the pending beat when idle, and schedules one when busy', async () => {
     const { clock, host, beats, heartbeat } = started()
     await clock.advanceTo(10)
     host.isBusy = false
@@ -46,9 +46,9 @@ describe('Heartbeat', () => {
     expect(beats).toEqual([[551, 1]])
   })
 
-  test('a beat that is late already comes, and says how late it is', async () => {
+  test('an overdue beat still fires and reports its lateness', async () => {
     const { clock, host, beats, heartbeat } = started()
-    // The process is stopped, and the first event after that is an answer.
+    // The process was suspended, and its first event after resuming is a response.
     const monotonic = clock.monotonic.bind(clock)
     clock.monotonic = () => monotonic() + 5000
     host.isBusy = false

@@ -16,7 +16,7 @@ for (const count of [1, 2, 3, 10]) {
   })
 }
 
-test('the first view of a newcomer has all that its admitter knows', async () => {
+test("a new member's first view contains the whole roster", async () => {
   const mesh = new MeshOfTest('first view')
   const members = await mesh.mesh(5)
   const late = mesh.add({ join: members.map(({ host }) => host.address) })
@@ -26,9 +26,9 @@ test('the first view of a newcomer has all that its admitter knows', async () =>
   expect(sizes[0]).toBe(6)
 })
 
-test('so it has where a roster takes many frames, frames are lost, and others join meanwhile', async () => {
+test('the first view is complete despite a chunked roster, frame loss and concurrent joins', async () => {
   const mesh = new MeshOfTest('many frames')
-  // Room for two or three members.
+  // Each chunk fits two or three members.
   const limits = { ...DEFAULT_MEMBERSHIP_OPTIONS.limits, chunkBytes: 200 }
   const members = [...(await mesh.mesh(9, { limits }))]
   const join = members.map(({ host }) => host.address)

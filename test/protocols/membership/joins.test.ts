@@ -59,7 +59,7 @@ function permutations<T>(items: readonly T[]): T[][] {
   return items.flatMap((item, i) => permutations(items.toSpliced(i, 1)).map(rest => [item, ...rest]))
 }
 
-test('the join of records is commutative, associative and idempotent', () => {
+test('merging member records is commutative, associative and idempotent', () => {
   const one = anyRecord(1)
   fc.assert(
     fc.property(one, one, one, (a, b, c) => {
@@ -81,7 +81,7 @@ test('the higher boot wins, then the incarnation, then the worse state', () => {
   ).toBe(3)
 })
 
-test('rosters that heard the same end alike, in every order and with repetitions', () => {
+test('rosters converge despite reordered and duplicated updates', () => {
   fc.assert(
     fc.property(fc.array(anyWord, { minLength: 2, maxLength: 5 }), words => {
       const expected = contentOf(rosterOf(words))
@@ -94,7 +94,7 @@ test('rosters that heard the same end alike, in every order and with repetitions
   )
 })
 
-test('two rosters that exchange their entries become equal, also through a third', () => {
+test('two rosters converge by exchanging entries through a third', () => {
   const words = fc.array(anyWord, { maxLength: 12 })
   fc.assert(
     fc.property(words, words, (mine, yours) => {
@@ -113,7 +113,7 @@ test('two rosters that exchange their entries become equal, also through a third
   )
 })
 
-test('a removed store stays removed, whatever entries come later', () => {
+test('a later record does not restore a removed member', () => {
   const roster = rosterOf([{ record: recordOf(1) }, { record: recordOf(2) }])
   expect(roster.remove(storeId(1))).toBe(true)
   expect(roster.merge(recordOf(1, { boot: 99 }))).toBe(false)
@@ -122,7 +122,7 @@ test('a removed store stays removed, whatever entries come later', () => {
   expect(roster.liveCount).toBe(1)
 })
 
-test('the bounds hold: no member beyond the most, and the oldest mark goes', () => {
+test('a full roster rejects new members and evicts the oldest removal marker', () => {
   const roster = new Roster({ membersMax: 2, marksMax: 2 })
   for (let i = 1; i <= 3; i++) roster.merge(recordOf(i))
   expect(roster.size).toBe(2)
@@ -130,7 +130,7 @@ test('the bounds hold: no member beyond the most, and the oldest mark goes', () 
   expect([...roster.marks]).toEqual([storeId(11), storeId(12)])
 })
 
-test('the id of a view is that of its content: no order, and every part counts', () => {
+test("the view ID depends on the view's content but not on member order", () => {
   const stores = [1, 2, 3, 4].map(number => recordOf(number))
   const id = viewIdOf(stores, 16, 3)
   for (const order of permutations(stores)) expect(viewIdOf(order, 16, 3)).toBe(id)
@@ -150,7 +150,7 @@ test('the id of a view is that of its content: no order, and every part counts',
   expect(viewIdOf([{ ...stores[0]!, incarnation: 7, addresses: [] }, ...stores.slice(1)], 16, 3)).toBe(id)
 })
 
-test('an id that is kept up to date is that of the list at once', () => {
+test('an incrementally updated view ID equals one computed from scratch', () => {
   fc.assert(
     fc.property(fc.array(anyRecord(8), { maxLength: 30 }), records => {
       const hasher = new ViewHasher()

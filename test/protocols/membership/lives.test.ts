@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../../src/protocols/membership/options.ts'
 import { MemberOfTest, MeshOfTest } from '../../support/membership-mesh.ts'
 
-test('a restart has a new boot, and everybody sees it in one view', async () => {
+test('a restart increments the boot number in every view', async () => {
   const mesh = new MeshOfTest('restart')
   const members = await mesh.mesh(5)
   const last = members[4] as MemberOfTest
@@ -18,7 +18,7 @@ test('a restart has a new boot, and everybody sees it in one view', async () => 
   }
 })
 
-test('a restart that no member noticed is found by its hello', async () => {
+test('an unnoticed restart is detected from the hello', async () => {
   const mesh = new MeshOfTest('quick restart')
   const members = await mesh.mesh(3)
   const last = members[2] as MemberOfTest
@@ -30,13 +30,13 @@ test('a restart that no member noticed is found by its hello', async () => {
   ).toBe(true)
 })
 
-test('after a power cut of all, each has its roster, and the mesh is the same', async () => {
+test('the roster and mesh ID survive a power failure of all members', async () => {
   const mesh = new MeshOfTest('all dark')
   const members = await mesh.mesh(4)
   const { meshId } = members[0]!.it
   for (const member of members) member.crash(true)
   await mesh.run(1000)
-  // One starts alone: it knows the others, and that it has no majority.
+  // One member starts alone. It still knows the roster and the quorum size.
   members[1]!.start()
   await mesh.run(30_000)
   expect(members[1]!.it.view.stores).toHaveLength(4)
@@ -47,7 +47,7 @@ test('after a power cut of all, each has its roster, and the mesh is the same', 
   expect(members[0]!.it.view.stores).toHaveLength(4)
 })
 
-test('a wiped disk comes back as a new store; the old one stays in the roster until it is forgotten', async () => {
+test('a wiped node rejoins as a new member, and the old member stays until it is forgotten', async () => {
   const mesh = new MeshOfTest('wiped')
   const members = await mesh.mesh(3)
   const [first, , last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
@@ -65,7 +65,7 @@ test('a wiped disk comes back as a new store; the old one stays in the roster un
   await mesh.until(() => mesh.agreed(), 5000)
 })
 
-test('a node with a new store lives on in it: the old one is gone soon, also for members that hear of both at once', async () => {
+test('when a node rejoins as a new member, its old member is soon marked gone everywhere', async () => {
   const mesh = new MeshOfTest('succeeded')
   const members = await mesh.mesh(3)
   const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
@@ -73,7 +73,7 @@ test('a node with a new store lives on in it: the old one is gone soon, also for
   const oldAt = (member: MemberOfTest) => member.it.view.stores.find(({ store }) => store === old)?.state
   last.crash()
   await mesh.until(() => first.sees(last) === 'away', 3000)
-  // Nothing moves while it is only away.
+  // Without a successor, the member stays `away`.
   await mesh.run(10_000)
   expect([first, second].map(oldAt)).toEqual(['away', 'away'])
   last.wipe()
@@ -109,7 +109,7 @@ test('a renewed store does not announce an unseen boot of its predecessor as liv
   expect(seen.filter(({ store, state }) => store === old && state === 'live')).toEqual([])
 })
 
-test('of two processes with one identity none is gone for good: the one that is left is live', async () => {
+test('when two processes share a node identity, the survivor ends up live', async () => {
   const mesh = new MeshOfTest('twins')
   const members = await mesh.mesh(4)
   const [first, , , twin] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
@@ -134,7 +134,7 @@ test('of two processes with one identity none is gone for good: the one that is 
 test.each([
   ['one observer starts again', 1],
   ['all observers start again', 2],
-])('away for long is gone, though %s: there the time begins anew', async (_, restarts) => {
+])('an away member becomes gone even if %s and resets the timer', async (_, restarts) => {
   const mesh = new MeshOfTest('away and gone')
   const members = await mesh.mesh(3)
   const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
@@ -151,7 +151,7 @@ test.each([
   expect(ms > 15_000).toBe(restarts === 2)
 })
 
-test('a member that never comes back after a power cut of all is gone in the end', async () => {
+test('a member that does not return after a full power failure becomes gone', async () => {
   const mesh = new MeshOfTest('one stays dark')
   const members = await mesh.mesh(3)
   const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
@@ -162,7 +162,7 @@ test('a member that never comes back after a power cut of all is gone in the end
   await mesh.until(() => [first, second].every(member => member.sees(last) === 'gone'), 100_000)
 })
 
-test('a restored disk image is found out by its boot', async () => {
+test('a restored disk image is detected by its boot number', async () => {
   const mesh = new MeshOfTest('image')
   const members = await mesh.mesh(3)
   const last = members[2] as MemberOfTest
@@ -179,7 +179,7 @@ test('a restored disk image is found out by its boot', async () => {
   expect(last.it.quorum).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('a restored image is found out by the starts it tells of, though it was started unseen meanwhile', async () => {
+test('a restored disk image is detected by its start history, even after isolated restarts', async () => {
   const mesh = new MeshOfTest('image unseen')
   const members = await mesh.mesh(3)
   const last = members[2] as MemberOfTest
@@ -202,14 +202,14 @@ test('a restored image is found out by the starts it tells of, though it was sta
   expect(last.boot).toBe(5)
 })
 
-test('a start behind the journal that its peers know is found out, also after it has written more', async () => {
+test('a truncated journal is detected even after the member has written more', async () => {
   const mesh = new MeshOfTest('journal')
   const members = await mesh.mesh(3)
   const last = members[2] as MemberOfTest
   last.journal = 100
   await mesh.run(20_000)
   last.crash()
-  // The journal lost its end, the boot did not.
+  // The journal loses its tail, but the boot number is intact.
   last.journal = 60
   const heal = mesh.switch.partition([last.host], mesh.switch.hosts.slice(0, 2))
   last.start()
@@ -219,7 +219,7 @@ test('a start behind the journal that its peers know is found out, also after it
   await mesh.until(() => last.rolledBack.length > 0, 30_000)
 })
 
-test('the memory of a store outlasts a restart of the node that has it', async () => {
+test('rollback detection survives a restart of the observers', async () => {
   const mesh = new MeshOfTest('memory')
   const members = await mesh.mesh(3)
   const [a, b, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
@@ -233,11 +233,11 @@ test('the memory of a store outlasts a restart of the node that has it', async (
   await mesh.until(() => last.rolledBack.length > 0, 30_000)
 })
 
-test('a store that leaves is gone from every view, and stays so after merges and restarts', async () => {
+test('a member that leaves stays out of every view after merges and restarts', async () => {
   const mesh = new MeshOfTest('leave')
   const members = await mesh.mesh(5)
   const [a, b, c, d, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
-  // One is cut off meanwhile, and still has the store that left in its roster.
+  // d is partitioned meanwhile, so its roster still has the departed member.
   const heal = mesh.switch.partition(
     [d.host],
     [a, b, c, last].map(({ host }) => host),
@@ -255,7 +255,7 @@ test('a store that leaves is gone from every view, and stays so after merges and
   heal()
   await mesh.until(() => mesh.agreed(), 30_000)
   expect([a, b, c, d].every(({ it }) => it.view.stores.length === 4)).toBe(true)
-  // Its disk has it, too; and so has every node that it asks.
+  // The removal is recorded on the departed member's own disk and on every peer.
   last.start()
   await mesh.run(5000)
   expect(last.refused).toEqual(['REMOVED'])
@@ -263,7 +263,7 @@ test('a store that leaves is gone from every view, and stays so after merges and
   expect(a.it.view.stores).toHaveLength(4)
 })
 
-test('a store that was forgotten while it was cut off hears of it, and owns nothing', async () => {
+test('a member that was forgotten during a partition learns of its removal afterwards', async () => {
   const mesh = new MeshOfTest('forgotten')
   const members = await mesh.mesh(4)
   const [a, , , last] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]
@@ -302,7 +302,7 @@ test('two meshes never merge', async () => {
   expect(b.it.view.stores).toHaveLength(1)
 })
 
-test('a store that is not admitted waits, and acknowledges nothing', async () => {
+test('a member has no write quorum until it is admitted', async () => {
   const mesh = new MeshOfTest('not let in')
   let open = false
   const a = mesh.add({ mayAdmit: () => open })
@@ -316,7 +316,7 @@ test('a store that is not admitted waits, and acknowledges nothing', async () =>
   await mesh.until(() => mesh.agreed(), 5000)
 })
 
-test('a member whose welcome was lost by a crash of both still belongs to one mesh', async () => {
+test('a join completes after both nodes crash during admission', async () => {
   for (let at = 0; at < 60; at += 3) {
     const mesh = new MeshOfTest(`welcome ${at}`)
     const a = mesh.add()
@@ -335,14 +335,14 @@ test('a member whose welcome was lost by a crash of both still belongs to one me
   }
 })
 
-test('more strangers than may be kept are admitted one after the other', async () => {
+test('all joining nodes are admitted even if they exceed the pending limit', async () => {
   const mesh = new MeshOfTest('strangers')
   const { limits } = DEFAULT_MEMBERSHIP_OPTIONS
   await mesh.mesh(12, { limits: { ...limits, strangersMax: 2 } })
   expect(mesh.agreed()).toBe(true)
 })
 
-test('a store that left knows it by its own disk, without any other member', async () => {
+test('a departed member learns of its removal from its own disk', async () => {
   const mesh = new MeshOfTest('left alone')
   const members = await mesh.mesh(3)
   const last = members[2] as MemberOfTest
@@ -354,7 +354,7 @@ test('a store that left knows it by its own disk, without any other member', asy
   expect(last.it.isAdmitted).toBe(false)
 })
 
-test('a mark is kept over restarts: a member that still has the forgotten store does not bring it back', async () => {
+test('a removal marker survives restarts, so a stale roster cannot restore the member', async () => {
   const mesh = new MeshOfTest('mark kept')
   const members = await mesh.mesh(4)
   const [a, b, stale, dead] = members as [MemberOfTest, MemberOfTest, MemberOfTest, MemberOfTest]

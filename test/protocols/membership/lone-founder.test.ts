@@ -4,7 +4,7 @@ import { MeshOfTest } from '../../support/membership-mesh.ts'
 /** A host at which no process listens. */
 const NOBODY = 'nobody:7400'
 
-test('a store founds alone once `foundsAlone` has held for a while, and never if it does not hold', async () => {
+test('a node bootstraps alone only after foundsAlone has been true for a while', async () => {
   const mesh = new MeshOfTest('lone')
   const lone = mesh.add({ join: [NOBODY], foundsAlone: () => true })
   const other = mesh.add({ join: [lone.host.address], foundsAlone: () => false })
@@ -18,7 +18,7 @@ test('a store founds alone once `foundsAlone` has held for a while, and never if
   expect(new Set([...lone.founded, ...other.founded]).size).toBe(1)
 })
 
-test('the wait begins when it comes to stand for all, and anew each time', async () => {
+test('the wait restarts whenever foundsAlone becomes true again', async () => {
   const mesh = new MeshOfTest('since')
   let stands = false
   const lone = mesh.add({ join: [NOBODY], foundsAlone: () => stands })
@@ -35,7 +35,7 @@ test('the wait begins when it comes to stand for all, and anew each time', async
   await mesh.until(() => lone.founded.length > 0, 3500)
 })
 
-test('a member that finds it while it waits admits it', async () => {
+test('a node that waits to bootstrap alone joins a mesh that contacts it', async () => {
   for (const afterMs of [0, 1000, 2500]) {
     const mesh = new MeshOfTest(`found after ${afterMs}`)
     const [member] = await mesh.mesh(2)
@@ -48,7 +48,7 @@ test('a member that finds it while it waits admits it', async () => {
   }
 })
 
-test('a store that has seen a founded mesh founds none, also when that is gone', async () => {
+test('a node that has seen a mesh does not bootstrap another when that mesh disappears', async () => {
   const mesh = new MeshOfTest('seen')
   let stands = false
   const first = mesh.add({ mayAdmit: () => false })
@@ -60,13 +60,13 @@ test('a store that has seen a founded mesh founds none, also when that is gone',
   stands = true
   await mesh.run(60_000)
   expect(late.founded).toEqual([])
-  // For this start only: after a new start the notice comes again.
+  // The restriction lasts only until the node restarts.
   await late.stop()
   late.start()
   await mesh.until(() => late.founded.length > 0, 10_000)
 })
 
-test('with expect it takes part in that founding, and founds alone only if it has met nobody', async () => {
+test('with expect, a node bootstraps alone only if it has met no other node', async () => {
   const mesh = new MeshOfTest('expect')
   const members = [0, 1].map(() => mesh.add())
   const [first, second] = members.map(({ host }) => host.address) as [string, string]

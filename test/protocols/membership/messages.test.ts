@@ -127,7 +127,7 @@ function outgoing(message: MembershipMessage): OutgoingMessage {
   return { ...message, news: message.news.map(encodeNews) } as OutgoingMessage
 }
 
-test('decodes what it encoded', () => {
+test('membership messages round-trip', () => {
   fc.assert(
     fc.property(anyMessage, fc.boolean(), (message, founded) => {
       const meshId = founded ? MESH : undefined
@@ -141,7 +141,7 @@ test('decodes what it encoded', () => {
   )
 })
 
-test('a frame that is cut, longer, or has a flipped byte is read or refused as corrupt, and nothing else', () => {
+test('a truncated, extended or mutated frame throws only CorruptBytes', () => {
   fc.assert(
     fc.property(anyMessage, fc.nat(), fc.integer({ min: 1, max: 255 }), (message, at, flip) => {
       const frame = encodeMessage(MESH, START, outgoing(message))
@@ -154,7 +154,7 @@ test('a frame that is cut, longer, or has a flipped byte is read or refused as c
   )
 })
 
-test('random bytes behind a good head never do anything but fail as corrupt', () => {
+test('random bytes after a valid header decode or throw CorruptBytes', () => {
   const random = new SeededRandom('fuzz')
   let read = 0
   for (let i = 0; i < 100_000; i++) {
@@ -163,26 +163,26 @@ test('random bytes behind a good head never do anything but fail as corrupt', ()
     if (i % 2 === 0) frame.fill(Math.floor(random.float() * 4), 28, 28 + Math.floor(random.float() * 40))
     if (decodeOrCorrupt(frame)) read++
   }
-  // A few are messages by chance; that they are read shows that the fuzz gets past the head.
+  // Some frames happen to be valid, which shows that the fuzzer gets past the header.
   expect(read).toBeGreaterThan(0)
 })
 
-test('counts beyond their limits are refused before anything is made of them', () => {
+test('oversized counts and frames are rejected', () => {
   const many = encodeMessage(MESH, START, { type: 'state', want: false, records: [], marks: [] })
-  // The count of records is the byte before the last: two bytes of a varuint say 16,383.
+  // Replace the record count, which is the second-to-last byte, with the varuint 16,383.
   const lie = Buffer.concat([many.subarray(0, -2), Uint8Array.of(0xff, 0x7f, 0)])
   expect(() => decodeMessage(lie)).toThrow(/list of 16383/)
   expect(() => decodeMessage(new Uint8Array(FRAME_BYTES_MAX + 1))).toThrow(/frame of/)
   expect(() => decodeMessage(new Uint8Array(0))).toThrow(CorruptBytes)
 })
 
-test('another version is named in the refusal', () => {
+test('the error for an unknown protocol version names that version', () => {
   const frame = encodeMessage(MESH, START, { type: 'nack', seq: 1 })
   frame[2] = 9
   expect(() => decodeMessage(frame)).toThrow(/version 9/)
 })
 
-test('the largest founding, hello and promise fit into a frame', () => {
+test('the largest hello, promise and welcome each fit in a frame', () => {
   const long = (number: number) =>
     recordOf(number, {
       node: 'n'.repeat(128),
@@ -226,7 +226,7 @@ test('the largest founding, hello and promise fit into a frame', () => {
   }
 })
 
-test('a full state of a thousand goes in chunks that each fit, and nothing is left out', () => {
+test('a roster of 1000 members is split into size-limited chunks without loss', () => {
   const records = Array.from({ length: 1000 }, (_, i) => recordOf(i))
   const marks = Array.from({ length: 3000 }, (_, i) => storeId(5000 + i))
   const chunks = stateChunks(records, marks, 16 * 1024)

@@ -1,4 +1,4 @@
-/** The small parts: local health, suspicion, probe order, news, crash evidence, records of starts. */
+/** Unit tests for local health, suspicion, probe order, the gossip queue, crash evidence and rollback detection. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -25,7 +25,7 @@ const [A, B, C, D, E] = [1, 2, 3, 4, 5].map(storeId) as [
 ]
 
 describe('local health', () => {
-  test('goes up with failures and down with answers, between 0 and its most', () => {
+  test('score rises with failures and falls with acks, between 0 and its maximum', () => {
     const health = new LocalHealth(8)
     health.answered()
     expect(health.score).toBe(0)
@@ -63,7 +63,7 @@ describe('a suspicion', () => {
     expect(ends.toSorted((a, b) => b - a)).toEqual(ends)
   })
 
-  test('among three does not drop to its shortest at once, but with our own further failures', () => {
+  test('among three members shortens gradually as local probes keep failing', () => {
     const it = suspicion()
     it.confirmOwn(A, 1000)
     it.confirm(B, 16)
@@ -72,7 +72,7 @@ describe('a suspicion', () => {
     expect(it.endsAt(9000, 3, lan)).toBe(5000)
   })
 
-  test('loses our confirmation when we hear the suspect, and ends without any confirmation', () => {
+  test('ends when its last confirmation is withdrawn', () => {
     const it = suspicion()
     expect(it.confirmOwn(A, 1000)).toBe(true)
     expect(it.confirmOwn(A, 1500)).toBe(false)
@@ -84,7 +84,7 @@ describe('a suspicion', () => {
     expect(lonely.withdraw(A)).toBe(true)
   })
 
-  test('does not count the time in which we did not listen', () => {
+  test('is extended by the length of a local pause', () => {
     const it = suspicion()
     it.confirmOwn(A, 1000)
     const before = it.endsAt(1000, 10, lan)
@@ -92,7 +92,7 @@ describe('a suspicion', () => {
     expect(it.endsAt(1000, 10, lan)).toBe(before + 3000)
   })
 
-  test('keeps no more confirmations than it is allowed', () => {
+  test('limits its number of confirmations', () => {
     const it = suspicion()
     expect([A, B, C].map(voter => it.confirm(voter, 2))).toEqual([true, true, false])
   })
@@ -119,7 +119,7 @@ describe('the order of probes', () => {
     expect(Array.from({ length: 12 }, () => order.next())).not.toContain(2)
   })
 
-  test('a sample has distinct members, and each has its turn', () => {
+  test('a sample has distinct members, and any member can be chosen', () => {
     const random = new SeededRandom(3)
     const seen = new Set<number>()
     for (let i = 0; i < 200; i++) {
@@ -132,15 +132,15 @@ describe('the order of probes', () => {
   })
 })
 
-describe('news that wait', () => {
+describe('the gossip queue', () => {
   const bytes = (length: number, value = 0) => new Uint8Array(length).fill(value)
 
-  test('go out least sent first, so many times, and no more', () => {
+  test('sends the least-sent items first, up to the retransmission limit', () => {
     const queue = new GossipQueue(10)
     queue.put('a', bytes(4, 1))
     expect(queue.take(100, 9, 3).map(item => item[0])).toEqual([1])
     queue.put('b', bytes(4, 2))
-    // Room for one: b was never sent.
+    // Only one item fits, and b has not been sent yet.
     expect(queue.take(4, 9, 3).map(item => item[0])).toEqual([2])
     const sent: number[] = []
     for (let i = 0; i < 10; i++) sent.push(...queue.take(100, 9, 3).map(item => item[0]!))
@@ -149,7 +149,7 @@ describe('news that wait', () => {
     expect(queue.size).toBe(0)
   })
 
-  test('are replaced under their key, and count anew', () => {
+  test('replaces an item with the same key and resets its send count', () => {
     const queue = new GossipQueue(10)
     queue.put('a', bytes(4, 1))
     queue.take(100, 9, 3)
@@ -158,7 +158,7 @@ describe('news that wait', () => {
     expect(Array.from({ length: 5 }, () => queue.take(100, 9, 3).length)).toEqual([1, 1, 1, 0, 0])
   })
 
-  test('keep to the bounds: bytes and pieces of a frame, and how many wait', () => {
+  test('limits its size, and the bytes and items per frame', () => {
     const queue = new GossipQueue(3)
     for (let i = 0; i < 5; i++) queue.put(String(i), bytes(10, i))
     expect(queue.size).toBe(3)
@@ -174,7 +174,7 @@ describe('news that wait', () => {
 describe('evidence of a crash', () => {
   const evidence = () => new CrashEvidence(A, 5000)
 
-  test('is a reset and a refused redial, in that time', () => {
+  test('is a reset followed by a refused redial within the time window', () => {
     const it = evidence()
     expect(it.refused(B, 1, 0)).toBe(false)
     it.reset(B, 1, 100)
@@ -191,7 +191,7 @@ describe('evidence of a crash', () => {
     expect(late.refused(B, 1, 5001)).toBe(false)
   })
 
-  test('is also a refusal that confirms the reset another saw, in either order', () => {
+  test("is also a refused dial plus another member's report, in either order", () => {
     const it = evidence()
     expect(it.vote(B, 1, C, 0)).toBe(false)
     expect(it.refused(B, 1, 100)).toBe(true)
@@ -201,7 +201,7 @@ describe('evidence of a crash', () => {
     expect(other.witnesses(B, 1, 100)).toBe(2)
   })
 
-  test('is void once we hear the member, and never that of an earlier boot', () => {
+  test('is cleared by a message from the member, and ignores earlier boots', () => {
     const it = evidence()
     it.reset(B, 1, 0)
     it.heard(B)
@@ -222,7 +222,7 @@ describe('evidence of a crash', () => {
   })
 })
 
-describe('the memory of starts', () => {
+describe('rollback detection', () => {
   const memory: StoreMemory = { boot: 5, startId: startIdOf(5), journalSeq: 100 }
   const claim = (boot: number, start: number, startSeq: number, journalSeq = startSeq) => ({
     boot,
@@ -248,7 +248,7 @@ describe('the memory of starts', () => {
     expect(checkRollback(memory, start).ok).toBe(ok)
   })
 
-  test('never falls: after any claims that were accepted, what is behind them is refused', () => {
+  test('the remembered boot and journal sequence never decrease', () => {
     const anyClaim = fc.record({ boot: fc.integer({ min: 1, max: 4 }), startSeq: fc.nat(5), more: fc.nat(3) })
     fc.assert(
       fc.property(fc.array(anyClaim, { maxLength: 8 }), claims => {
@@ -266,7 +266,7 @@ describe('the memory of starts', () => {
     )
   })
 
-  test('takes a sequence of the boot it knows, and only upwards', () => {
+  test('the journal sequence only advances, and only for the known boot', () => {
     expect(withSequence(memory, 5, 150).journalSeq).toBe(150)
     expect(withSequence(memory, 5, 50)).toBe(memory)
     expect(withSequence(memory, 4, 150)).toBe(memory)

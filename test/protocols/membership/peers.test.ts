@@ -40,7 +40,7 @@ describe('a member that is not connected', () => {
     expect(isDialled(14_000)).toBe(false)
   })
 
-  test('is so also after thousands of clients, which are not remembered', () => {
+  test('is still dialled after the same delay once thousands of clients have disconnected', () => {
     const { peers, isDialled } = bed('n3')
     for (let i = 0; i < 5000; i++) {
       peers.connected(`client ${i}`, undefined, 0)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { MeshOfTest } from '../../support/membership-mesh.ts'
 
-/** Bytes a second that each node sends on the liveness plane of a quiet mesh, with all headers: the mean, and the most. */
+/** Measures the mean and maximum bytes per second that a node sends on the liveness channel, including headers. */
 async function quietTraffic(mesh: MeshOfTest, ms: number): Promise<{ mean: number; most: number }> {
   const sent = () => mesh.members.map(({ host }) => host.traffic.planes.liveness.sentBytes)
   const before = sent()
@@ -10,7 +10,7 @@ async function quietTraffic(mesh: MeshOfTest, ms: number): Promise<{ mean: numbe
   return { mean: each.reduce((sum, bytes) => sum + bytes, 0) / each.length, most: Math.max(...each) }
 }
 
-test('a quiet mesh costs each node the same, and little, among three and among sixty', async () => {
+test('idle traffic per node is low, and about the same for 3 and 60 members', async () => {
   const means: number[] = []
   for (const count of [3, 60]) {
     const mesh = new MeshOfTest(`quiet ${count}`)
@@ -23,7 +23,7 @@ test('a quiet mesh costs each node the same, and little, among three and among s
   expect(Math.max(...means) / Math.min(...means)).toBeLessThan(1.1)
 })
 
-test('among a hundred a crash is seen by all within a second, and a silent death in time', async () => {
+test('100 members detect a crash within a second, and a silent failure after the suspicion timeout', async () => {
   const mesh = new MeshOfTest('hundred')
   const members = await mesh.mesh(100)
   await mesh.run(5000)

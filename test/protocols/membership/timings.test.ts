@@ -23,7 +23,7 @@ test.each([
   [10, 4000],
   [100, 8000],
   [1000, 12_000],
-])('among %i the shortest suspicion is %i ms, and the longest six times that', (count, ms) => {
+])('with %i members the suspicion timeout ranges from %i ms to six times that', (count, ms) => {
   expect(suspicionMsMin(lan, count)).toBeCloseTo(ms, 6)
   expect(suspicionMsMax(lan, count)).toBeCloseTo(6 * ms, 6)
 })
@@ -37,7 +37,7 @@ test.each([
   [0, 0, 4000],
   [4, 8, 9350],
   [8, 8, 4000],
-])('%i of %i confirmations leave %i ms of 4 to 24 seconds', (confirmations, wanted, ms) => {
+])('%i of %i confirmations give a suspicion timeout of %i ms', (confirmations, wanted, ms) => {
   expect(Math.abs(suspicionMs(confirmations, wanted, 4000, 24_000) - ms)).toBeLessThan(5)
 })
 
@@ -57,7 +57,7 @@ test.each([
   [4, 2, false],
   [5, 3, false],
   [1000, 3, false],
-])('among %i there have to be %i confirmations; our own failures are some: %s', (count, wanted, own) => {
+])('%i members need %i confirmations (local probe failures count: %s)', (count, wanted, own) => {
   expect(confirmationsWanted(count)).toBe(wanted)
   expect(ownFailuresCount(count)).toBe(own)
 })
@@ -68,7 +68,7 @@ test.each([
   [10, 5],
   [100, 9],
   [1000, 13],
-])('among %i a piece of news is sent %i times by each', (count, times) => {
+])('with %i members each node sends a gossip item %i times', (count, times) => {
   expect(transmissionsMax(lan, count)).toBe(times)
   expect(settleMs(lan, count)).toBe(lan.gossipMs * (2 + times))
 })
@@ -82,7 +82,7 @@ test.each([
   [5, 9, 3],
   [2, 9, 2],
   [1, 9, 1],
-])('W of R = %i in a roster of %i is %i', (replicas, roster, quorum) => {
+])('the write quorum for %i replicas and %i members is %i', (replicas, roster, quorum) => {
   expect(quorumOf(replicas, roster)).toBe(quorum)
 })
 
@@ -91,27 +91,27 @@ test.each([
   [3, 2],
   [30, 2],
   [1, 1],
-])('with %i live members a crash wants %i witnesses', (live, witnesses) => {
+])('with %i live members a crash needs %i witnesses', (live, witnesses) => {
   expect(crashWitnessesWanted(live)).toBe(witnesses)
 })
 
-test('a majority founds, and two majorities meet', () => {
+test('any two bootstrap quorums overlap', () => {
   for (let expected = 1; expected <= 48; expected++)
     expect(2 * foundingQuorum(expected)).toBeGreaterThan(expected)
   expect(foundingQuorum(3)).toBe(2)
   expect(foundingQuorum(4)).toBe(3)
 })
 
-test('an away member is gone after a while, and soon if its node lives on with another store', () => {
+test('an away member becomes gone sooner if its node has a new member ID', () => {
   expect([60_000, 1000].map(ms => goneAfter(ms, false))).toEqual([60_000, 1000])
   expect([60_000, 1000].map(ms => goneAfter(ms, true))).toEqual([2000, 1000])
 })
 
-test('local health stretches times by one more than its score', () => {
+test('timeouts are multiplied by the local health score plus one', () => {
   expect([0, 1, 8].map(health => stretched(500, health))).toEqual([500, 1000, 4500])
 })
 
-test('in every profile an indirect answer has time within a probe, and several beats fit into an answer', () => {
+test('in every profile an indirect ack fits in a probe interval, and several beats in an ack timeout', () => {
   for (const timings of Object.values(TIMINGS)) {
     expect(timings.ackMs * 1.8).toBeLessThan(timings.probeMs)
     expect(timings.beatMs * 3).toBeLessThan(timings.ackMs)

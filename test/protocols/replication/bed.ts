@@ -1,4 +1,4 @@
-/** A small mesh without chance faults, for one trace at a time: three or more stores, one range unless said otherwise. */
+/** A small simulated mesh without random faults, for scripted scenarios. The default is three members and one range. */
 
 import type { WorldOptions } from '../../../sim/replication/environment.ts'
 import type { Op } from '../../../sim/replication/history.ts'
@@ -30,7 +30,7 @@ export class Bed {
     return site
   }
 
-  /** The list of a range as the first store that is up has it. */
+  /** Returns the range's replica set, as seen by the first running member. */
   list(range = 0): readonly string[] {
     return this.world.upSites()[0]?.process?.replication.view.list(range) ?? []
   }
@@ -47,7 +47,7 @@ export class Bed {
     this.world.start(this.site(store))
   }
 
-  /** Nothing passes between the two sides, either way. */
+  /** Partitions the two groups in both directions. */
   cut(one: readonly string[], other: readonly string[]): void {
     for (const a of one) {
       for (const b of other) {
@@ -65,7 +65,7 @@ export class Bed {
     return Math.floor(this.world.wall + ms)
   }
 
-  /** Passes time until the call has its answer, or so long. */
+  /** Advances time until the call has a response, for at most `ms`. */
   answered(op: Op, ms = 3000): Op {
     for (let i = 0; i < ms / 20 && Number.isNaN(op.answeredAt); i++) this.pass(20)
     return op
@@ -75,7 +75,7 @@ export class Bed {
     return this.world.history.starts.filter(start => start.id === id).map(({ store }) => store)
   }
 
-  /** Stores that have a live record of the id. */
+  /** Returns the members that have an active record of the task. */
   holders(id: string): string[] {
     const range = this.world.rangeOf(id)
     return this.world

@@ -1,4 +1,4 @@
-/** Contexts, states, messages and frames as bytes: what was written is read, and nothing else is. */
+/** Round-trip and fuzz tests for version vectors, range states, messages and frames. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -109,7 +109,7 @@ function encoded(each: ReplicationMessage): Uint8Array {
   return out.take()
 }
 
-/** Without what a context remembers of its own hash. */
+/** Converts a value to plain data, without a version vector's cached hash. */
 const plain = (value: unknown): unknown =>
   JSON.parse(
     JSON.stringify(value, (_, each) => {
@@ -120,7 +120,7 @@ const plain = (value: unknown): unknown =>
     }),
   )
 
-test('every message is read as it was written', () => {
+test('every replication message round-trips', () => {
   fc.assert(
     fc.property(message, each => {
       expect(plain(readMessage(new ByteReader(encoded(each)), actors))).toEqual(plain(each))
@@ -129,7 +129,7 @@ test('every message is read as it was written', () => {
   )
 })
 
-test('bytes that are no message are corrupt, and nothing else is thrown', () => {
+test('a damaged message throws only CorruptBytes', () => {
   fc.assert(
     fc.property(badBytes(message.map(encoded)), bad => {
       decodesOrIsCorrupt(() => readMessage(new ByteReader(bad), new Actors([])))
@@ -138,7 +138,7 @@ test('bytes that are no message are corrupt, and nothing else is thrown', () => 
   )
 })
 
-test('the state of a range is read as it was written, and bytes that are none are corrupt', () => {
+test('a range state round-trips, and damaged bytes throw only CorruptBytes', () => {
   const state = fc.record({
     ...{ vector, lists, list: members, ready: fc.boolean() },
     quorum: fc.constantFrom(1, 2, 3, Number.POSITIVE_INFINITY),
@@ -157,7 +157,7 @@ test('the state of a range is read as it was written, and bytes that are none ar
   )
 })
 
-test('actors are named by their start ids: another table of them reads the same', () => {
+test('actors are encoded by start ID, so a different actor table can decode them', () => {
   const other = new Actors([startId(3), startId(1)])
   const readBy = (actor: number): unknown => {
     const have = {
@@ -173,7 +173,7 @@ test('actors are named by their start ids: another table of them reads the same'
   expect(readBy(3)).toMatchObject({ vector: { actors: [0] } })
 })
 
-test('frames stay below their limit, and long messages go in parts, in order', () => {
+test('frames respect the size limit, and long messages are split and reassembled in order', () => {
   fc.assert(
     fc.property(fc.array(message, { maxLength: 12 }), fc.integer({ min: 80, max: 600 }), (all, max) => {
       const writer = new FrameWriter(MESH, actors, max)
@@ -203,7 +203,7 @@ test('many ranges share a frame', () => {
   expect(writer.take()).toHaveLength(1)
 })
 
-test('a frame of another mesh, of another version, or in the midst of a long message is refused', () => {
+test('a frame with the wrong mesh, version or fragment order is rejected', () => {
   const frameOf = (mesh: string, count = 1): Uint8Array[] => {
     const writer = new FrameWriter(mesh, actors, 100)
     const after = [{ actor: 0, n: 1 }]
@@ -224,7 +224,7 @@ test('a frame of another mesh, of another version, or in the midst of a long mes
   expect(reader.read(second)).toEqual([])
 })
 
-test('a frame that was meddled with is corrupt, and nothing else is thrown', () => {
+test('a damaged frame throws only CorruptBytes', () => {
   const frame = message.map(each => {
     const writer = new FrameWriter(MESH, actors, 4096)
     writer.add(each)

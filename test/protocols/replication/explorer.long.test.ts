@@ -1,11 +1,14 @@
-/** The explorer in short: worlds of every mix are judged, runs replay, and the judges can fail. The long run is a soak. */
+/**
+ * A short run of the replication explorer. It checks every fault mix, deterministic replay, and that the checkers
+ * detect mutants. The soak test runs more seeds.
+ */
 
 import { describe, expect, test } from 'vitest'
 import { FURTHER_MIXES, MIXES } from '../../../sim/replication/environment.ts'
 import { hunt, REPLICATION_MUTANTS } from '../../../sim/replication/mutants.ts'
 import { runSeed, worldOf } from '../../../sim/replication/world.ts'
 
-test.each([...MIXES, ...FURTHER_MIXES])('worlds with %s keep every promise', mix => {
+test.each([...MIXES, ...FURTHER_MIXES])('all invariants hold with the %s mix', mix => {
   for (let seed = 1; seed <= 12; seed++) expect(runSeed(seed, mix), `seed ${seed}, mix ${mix}`).toEqual([])
 })
 
@@ -19,8 +22,8 @@ test('a seed gives the same history twice', () => {
   expect(one.history.ops).toEqual(other.history.ops)
 })
 
-/** Those that show soonest; the rest takes more seeds than a test has time for. */
-describe('the judges find', () => {
+/** Only the mutants that are detected quickly. The others need too many seeds for a test. */
+describe('the checkers detect the mutant', () => {
   test.each([
     'W from the live',
     'boot without start id',

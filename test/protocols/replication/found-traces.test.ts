@@ -1,4 +1,7 @@
-/** Traces that the explorer found, and those of reads that end late (docs/internals/replication.md). */
+/**
+ * Regression scenarios (traces) that the explorer found, and scenarios with slow reads. The rule numbers refer to
+ * docs/internals/replication.md.
+ */
 
 import { expect, test } from 'vitest'
 import { batchOf, type ChangeBatch, changesOf } from '../../../src/protocols/replication/change-batch.ts'
@@ -17,9 +20,9 @@ function spareOf(bed: Bed): string {
   return bed.world.upSites().find(({ disk }) => !list.includes(disk.store))?.disk.store as string
 }
 
-// Trace 33. A minted creation is acknowledged, its answer lost, the task done and dropped. The caller repeats it to
-// a store that is just activating, which takes minted creations at once, and runs it again. (rule 4)
-test('trace 33: a minted creation that is repeated waits for activation, since it may be done and gone', () => {
+// Trace 33 (rule 4). A task with a generated ID is created, completed and dropped, but the response is lost. The caller
+// retries at an activating member. If that member accepted the retry immediately, the task would run again.
+test('trace 33: a retried creation with a generated ID waits for activation', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.world.clients.lostOf = 1
@@ -31,7 +34,7 @@ test('trace 33: a minted creation that is repeated waits for activation, since i
   bed.world.clients.lostOf = 0
   bed.restart(a)
   bed.pass(900)
-  // It is asked again and again, and takes what is new only.
+  // The caller keeps retrying, but an activating member accepts only first attempts.
   expect(bed.role(a)).toBe('activating')
   expect(replicaOf(bed, a).takesMinted).toBe(true)
   expect(op.answeredAt).toBeNaN()
@@ -42,9 +45,9 @@ test('trace 33: a minted creation that is repeated waits for activation, since i
   expect(bed.starts('task')).toEqual([a])
 })
 
-// Trace 34. A range is let go of; a sync that was under way ends after it, and its context is taken for synced
-// again: the store says it has what it has deleted. (what waits for a sync is void once the range is let go)
-test('trace 34: a sync that ends after the range was let go says nothing of it', () => {
+// Trace 34. A disk sync is in flight while the range is deleted. If its completion restored the synced version vector,
+// the member would claim data that it has deleted.
+test('trace 34: a sync that completes after range deletion does not restore the version vector', () => {
   const bed = new Bed()
   const [a, b] = [...bed.list()] as [string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -59,9 +62,9 @@ test('trace 34: a sync that ends after the range was let go says nothing of it',
   expect(replica.synced.isEmpty).toBe(true)
 })
 
-// Trace 35. The list passes its owner over, which has handed over and stayed; a relay from a store that holds
-// nothing of the range goes to it for ever. (rule 11)
-test('trace 35: who has handed the range over hands a relay on', () => {
+// Trace 35 (rule 11). The first replica has handed the range over but stays in the mesh. A member outside the replica
+// set keeps sending follow-ups to it, so it must forward them.
+test('trace 35: a previous owner forwards a relay to the new owner', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b] = [...bed.list()] as [string, string]
   const spare = spareOf(bed)
@@ -81,9 +84,9 @@ test('trace 35: who has handed the range over hands a relay on', () => {
   expect(relays).toHaveLength(1)
 })
 
-// Trace 36. Three stand-ins each act since the owner of their view disowned the range; all are unsure for good, as
-// a store was wiped, and only sure ones count as acting: none yields. (acting is told, sure or not)
-test('trace 36: of several that act, also unsure ones, the later of the list yield', () => {
+// Trace 36. Three replicas act as owners, and all stay unconfirmed because a member was wiped. Unconfirmed owners must
+// announce their ownership too, or none would yield.
+test('trace 36: competing owners yield to the first replica, even when unconfirmed', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(2000)
@@ -98,10 +101,9 @@ test('trace 36: of several that act, also unsure ones, the later of the list yie
   expect(bed.armed()).toEqual([a])
 })
 
-// Trace 39. A store lets go of a range: the context is deleted, the records are about to be. A view comes that
-// changes the list, and the state is saved, with the context. A crash, and it covers records that are gone. (rule
-// 7, the explorer had not found it)
-test('trace 39: a view that comes while a range is let go does not bring its context back to the disk', () => {
+// Trace 39 (rule 7). A member has deleted a range's version vector and is about to delete the records. If a view change
+// saved the vector again, it would cover deleted records after a crash.
+test('trace 39: a view change during range deletion does not persist the version vector again', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -116,7 +118,7 @@ test('trace 39: a view that comes while a range is let go does not bring its con
   const [gone, deleted] = [kinds.indexOf('delete-state'), kinds.indexOf('delete-records')]
   expect(gone).toBeGreaterThan(-1)
   expect(kinds.slice(gone, deleted)).not.toContain('state')
-  // And it knows that there was another list.
+  // The replica still remembers the former replica set.
   expect(replicaOf(bed, b).lists.all.map(({ members }) => [...members].sort())).toContainEqual(
     [a, b, c].sort(),
   )
@@ -124,13 +126,13 @@ test('trace 39: a view that comes while a range is let go does not bring its con
   expect(bed.holders('task')).toContain(b)
 })
 
-// Trace 40. The records of a chunk are being read when the range is let go, and come after it is deleted. (reads)
-test('trace 40: a chunk whose records were being read when its copy ended is not taken', () => {
+// Trace 40. The range is deleted while the records for a chunk are being read.
+test('trace 40: a chunk is discarded if its copy ends during the read', () => {
   const bed = new Bed({ stores: 4 })
   const [a, , c] = [...bed.list()] as [string, string, string]
   const spare = spareOf(bed)
   for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
-  // Until no log has the changes: only a copy brings them then.
+  // Wait until the send logs are trimmed, so that only a copy can deliver the changes.
   bed.pass(2500)
   const { process } = bed.site(spare)
   if (process === undefined) throw new Error('it is up')
@@ -147,16 +149,16 @@ test('trace 40: a chunk whose records were being read when its copy ended is not
   bed.pass(600)
   expect(process.records.of(0).size).toBe(0)
   expect(replica.applied.isEmpty).toBe(true)
-  // It is in the list: it copies anew.
+  // The member is in the replica set, so it copies the range again.
   process.load = load
   for (const read of late.splice(0)) read()
   bed.pass(3000)
   expect(bed.holders('t3')).toContain(spare)
 })
 
-// Trace 41. A store outside of the list takes a chunk; between its records and the rest of it the copy ends. The
-// records are there, and nobody minds them. (who holds anything of a range is in its custody)
-test('trace 41: records of a copy that ended half way are in custody, and go', () => {
+// Trace 41. A member outside the replica set has stored a chunk's records when the copy is aborted. It must still track
+// the range, or the records would never be deleted.
+test('trace 41: records from an aborted copy are eventually deleted', () => {
   const bed = new Bed({ stores: 4 })
   const [a] = bed.list() as [string]
   const spare = spareOf(bed)
@@ -181,7 +183,7 @@ test('trace 41: records of a copy that ended half way are in custody, and go', (
   expect(process.records.of(0).size).toBe(0)
 })
 
-/** A mesh of 16 ranges that has just let a store in; `send` is what its network did before a test changes that. */
+/** Creates a mesh of 16 ranges that has just admitted a member. `send` is the original network function. */
 function withNewcomer() {
   const bed = new Bed({ ranges: 16 })
   const [founder] = bed.world.upSites()
@@ -192,13 +194,12 @@ function withNewcomer() {
   return { bed, store: newcomer.disk.store, send, replicas }
 }
 
-// Trace 51. A newcomer is first of a list. Who else is ready it has not been told: the machine is busy, answers
-// take seconds. As none is, the first live one acts: after 1 s, unsure, while the owner of before acts as well,
-// which has the newcomer for not ready. It copies from a store that was left out of the list a moment ago, with a
-// task whose end that store never got, and runs what was completed 16 s before. (rule 4)
-test('trace 51: a newcomer that nobody has told who is ready does not act for what it has nothing of', () => {
+// Trace 51 (rule 4). A new member is first in a replica set, but slow responses hide which replicas are ready. If it
+// became an unconfirmed owner after 1 s, there would be two owners. It could also copy a stale record from a former
+// replica and rerun a completed task.
+test('trace 51: a new member without data waits to learn which replicas are ready', () => {
   const { bed, store, send, replicas } = withNewcomer()
-  // It lives, as far as anybody can tell, and what it is told of ranges is late.
+  // The new member appears live, but receives no replication messages.
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
     if (to !== store) send(from, to, message)
   }
@@ -219,10 +220,9 @@ test('trace 51: a newcomer that nobody has told who is ready does not act for wh
   for (const { range } of first) expect(bed.armed(range)).toEqual([store])
 })
 
-// Trace 52. A store that is new to a list asks who acts, and each answers: not I, as the one that will has not
-// begun. It has all that they had, so none is asked again, and none that acts ever tells it so: it stays without
-// the range's word, not ready, for good. (who waits for the word of one that acts asks anew)
-test('trace 52: who waits for the word of one that acts asks again those who did not yet', () => {
+// Trace 52. A new replica queries its peers before any of them owns the range. It has all of their data, but becomes
+// ready only through an owner's response. It must therefore query them again.
+test('trace 52: a new replica repeats its query until an owner responds', () => {
   const { bed, store, send, replicas } = withNewcomer()
   let isEarly = true
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
@@ -237,10 +237,10 @@ test('trace 52: who waits for the word of one that acts asks again those who did
   expect(listed().filter(({ ready }) => !ready)).toEqual([])
 })
 
-// Trace 62. Two of the list A, B, C are down. C, with the stand-in D, has W, and acknowledges ends. Then both are
-// down at once, and A and B come back. They have each other, which is a majority of the one list on their disks; A
-// was sure, and ran again what had completed 5 s before. (rule 5)
-test('trace 62: two that were away at once do not know of the list that acknowledged meanwhile, and are not sure', () => {
+// Trace 62 (rule 5). Two of three replicas are down, and the third acknowledges completions with a temporary replica.
+// Then those two crash and the first two return. They are a majority of the only replica set that they know, but must
+// not assume that they have every acknowledged change.
+test('trace 62: an owner stays unconfirmed if it may have missed a replica set while offline', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   const spare = spareOf(bed)
@@ -253,16 +253,16 @@ test('trace 62: two that were away at once do not know of the list that acknowle
   for (const store of [a, spare]) bed.crash(store)
   for (const store of [b, c]) bed.restart(store)
   bed.pass(2000)
-  // A majority of the one list that they know of, and no store of the other that was a majority.
+  // b and c are a majority of the set that they know, but neither was in the later write quorum.
   expect(bed.armed()).toEqual([b])
   expect([replicaOf(bed, b).unsure, bed.world.history.unsure]).toEqual([true, 1])
-  // With one of them at most could be something that nobody else has.
+  // With only one member missing, every write quorum includes a live member.
   bed.restart(spare)
   bed.pass(3000)
   expect(bed.armed().map(store => replicaOf(bed, store).unsure)).toEqual([false])
 })
 
-test('who restarts is told of the lists by who was there, and is sure without the rest of the roster', () => {
+test('a restarted member learns the replica sets from a peer and is confirmed without the full roster', () => {
   const bed = new Bed({ stores: 6 })
   const [a, b, c, ...others] = [...bed.list(), ...bed.world.upSites().map(({ disk }) => disk.store)]
   const spares = others.filter(store => ![a, b, c].includes(store))
@@ -279,10 +279,9 @@ test('who restarts is told of the lists by who was there, and is sure without th
   expect(bed.world.history.unsure).toBe(0)
 })
 
-// Trace 63. A, with a slow disk, makes a task, and sends it in a chunk of a copy. A crashes before its sync, and
-// comes back without it; the copy has ended half way. B has the task, with a dot that is in no context. The caller
-// repeats its request, B knows it, and waits for ever for copies of that dot. (rule 8)
-test('trace 63: a copy brings nothing that a crash of its source undoes', () => {
+// Trace 63 (rule 8). If A sent an unsynced task in a chunk and then crashed, B would hold a change that no version
+// vector covers. A retried request would wait forever for that change to replicate.
+test('trace 63: a copy contains only changes that its source has synced', () => {
   const bed = new Bed({ seed: 3, stores: 4 })
   const [a] = bed.list() as [string]
   const spare = spareOf(bed)
@@ -303,8 +302,8 @@ test('trace 63: a copy brings nothing that a crash of its source undoes', () => 
   expect([...copied.records.of(0).keys()]).toEqual(['t0', 't1'])
 })
 
-// Trace 64. The same with a source whose disk is destroyed while the copy goes on. What A alone had may be lost;
-// but B has half of it, and will never have the rest. (rule 8)
+// Trace 64 (rule 8). Like trace 63, but the source's disk is destroyed during the copy. The receiver has the record,
+// but never gets a version vector that covers it.
 test.each([false, true])(
   'trace 64: a change known only from a copied record is replicated (replaced: %s)',
   isReplaced => {
@@ -332,7 +331,7 @@ test.each([false, true])(
     const { process } = bed.site(spare)
     if (process === undefined) throw new Error('it is up')
     expect([...process.records.of(0).keys()]).toEqual(['a0', 't0'])
-    // It does not come back.
+    // A never restarts.
     bed.crash(a)
     bed.world.network.send = send
     bed.restart(c)
@@ -348,7 +347,7 @@ test.each([false, true])(
   },
 )
 
-test('changes follow on one that is known alone, with holes before it', () => {
+test('writes continue after a version vector gains a change with holes before it', () => {
   const bed = new Bed({ seed: 3 })
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
@@ -359,7 +358,7 @@ test('changes follow on one that is known alone, with holes before it', () => {
   for (const store of [a, b, c]) expect(replicaOf(bed, store).applied.covers(actor, 4)).toBe(true)
   const create = (id: string) => bed.world.clients.call('create', id, undefined, { at: bed.inMs(60_000) })
   expect(bed.answered(create('t1'), 1200).outcome).toBe('done')
-  // One that starts with them, and one that has them by a copy.
+  // Check both an owner that restarts with the holes and an owner that got them from a copy.
   bed.crash(a)
   bed.restart(a)
   bed.pass(1500)
@@ -369,7 +368,7 @@ test('changes follow on one that is known alone, with holes before it', () => {
   expect(bed.answered(create('t3'), 1200).outcome).toBe('done')
 })
 
-test('what comes in while records are read waits, in order, and is bounded', () => {
+test('messages that arrive during a read are queued or resent, and none is lost', () => {
   const bed = new Bed()
   const [a, b] = [...bed.list()] as [string, string]
   const { process } = bed.site(b)
@@ -377,7 +376,7 @@ test('what comes in while records are read waits, in order, and is bounded', () 
   const late: Array<() => void> = []
   const load = process.load.bind(process)
   process.load = (range, ids, done) => void late.push(() => load(range, ids, done))
-  // An attempt that it began goes on: it is told at once of what others write.
+  // B is still running an attempt, so it applies remote changes immediately.
   replicaOf(bed, b).remoteChanges.ownershipReleased()
   process.isBusy = () => true
   bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) })
@@ -386,42 +385,37 @@ test('what comes in while records are read waits, in order, and is bounded', () 
     bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
     bed.pass(4)
   }
-  // One is read for, and B has none of them.
+  // One read is pending, and B has applied no change.
   expect(late).toHaveLength(1)
   expect(bed.holders('t0')).not.toContain(b)
   process.load = load
   for (const read of late) read()
-  // As long as a read takes at most.
+  // Wait for the maximum duration of a read.
   bed.pass(400)
   expect(bed.holders('t0')).toContain(b)
-  // What there was no room for is sent again, or copied.
+  // Changes that overflowed the inbox are resent or copied.
   bed.pass(10_000)
   for (const id of ['t1', 't199']) expect(bed.holders(id)).toContain(b)
   expect(bed.world.history.broken).toEqual([])
 })
 
-test.each([0, 1])(
-  'a live record that a store (number %i of the list) has lost without a hole comes back',
-  n => {
-    const bed = new Bed({}, { treeMs: 2000 })
-    const list = bed.list()
-    bed.answered(bed.world.clients.call('create', 'task', list[0], { at: bed.inMs(60_000) }))
-    bed.pass(1000)
-    bed
-      .site(list[n] as string)
-      .process?.records.of(0)
-      .delete('task')
-    expect(bed.holders('task')).toHaveLength(2)
-    bed.pass(5000)
-    expect(bed.holders('task')).toEqual([...list].sort())
-  },
-)
+test.each([0, 1])('anti-entropy restores a record that replica %i lost silently', n => {
+  const bed = new Bed({}, { treeMs: 2000 })
+  const list = bed.list()
+  bed.answered(bed.world.clients.call('create', 'task', list[0], { at: bed.inMs(60_000) }))
+  bed.pass(1000)
+  bed
+    .site(list[n] as string)
+    .process?.records.of(0)
+    .delete('task')
+  expect(bed.holders('task')).toHaveLength(2)
+  bed.pass(5000)
+  expect(bed.holders('task')).toEqual([...list].sort())
+})
 
-// Trace 65. A is cut off and acts; its callers repeat what is not acknowledged. What it sends is lost, and counts
-// as sent. After the heal each new change, and each confirmation of what others wrote, put off the time at which it
-// would have been sent again: in a busy range for longer than half a minute nothing was acknowledged. The time runs
-// from what is not confirmed on, whatever is sent behind it. (rule 1)
-test('trace 65: what was lost is sent again, also while more is sent all the time', () => {
+// Trace 65 (rule 1). An owner's changes are lost during a partition. If every later send reset the retransmission
+// timer, a busy range would not resend them and would acknowledge nothing.
+test('trace 65: lost changes are retransmitted during continuous writes', () => {
   const bed = new Bed()
   const [a, ...others] = [...bed.list()] as [string, string, string]
   const restore = others.map(store => {
@@ -443,10 +437,10 @@ test('trace 65: what was lost is sent again, also while more is sent all the tim
   expect(lost.outcome).toBe('done')
 })
 
-// Trace 77. A run goes on where it is while its range moves to C, and ends there: A and B have its end, C has not.
-// Only who acts sends changes by itself, and C, which writes all the time, takes what it lacks for what is on its
-// way. As long as users go on, the run is open for C, and nothing that has ended in the range goes. (rule 12)
-test('trace 77: who acts gets what only others have, also while it writes all the time', () => {
+// Trace 77 (rule 12). A run finishes on the previous owner, and the new owner misses the outcome. Only owners push
+// changes, so the new owner must request the outcome even while its own writes are in flight. Otherwise the run would
+// stay open and no finished record could be dropped.
+test('trace 77: a continuously writing owner fetches changes that only other replicas have', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   const sent: Append[] = []
@@ -455,7 +449,7 @@ test('trace 77: who acts gets what only others have, also while it writes all th
   }
   bed.answered(bed.world.clients.call('create', 't0', a, { at: bed.inMs(60_000) }))
   bed.pass(1000)
-  // A change of one who does not act, and that came to one store only.
+  // Deliver a non-owner's change to only one replica.
   const [change] = [...changesOf(sent[0]?.batches[0] as ChangeBatch)]
   const bytes = change?.bytes as Uint8Array
   const actor = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))

@@ -1,4 +1,4 @@
-/** What costs nothing while nothing happens: digests of stores that are in step, and ticks. */
+/** Tests that idle, synchronized replicas send no digests and skip ticks. */
 
 import { expect, test } from 'vitest'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
@@ -6,14 +6,14 @@ import { slotAfter } from '../../../src/protocols/replication/range/digests.ts'
 import { TickSchedule } from '../../../src/protocols/replication/tick-schedule.ts'
 import { Bed } from './bed.ts'
 
-/** Counts what is sent from here on. */
+/** Counts the messages sent from now on, by type. */
 function count(bed: Bed): Map<ReplicationMessage['type'], number> {
   const counts = new Map<ReplicationMessage['type'], number>()
   bed.world.saw = (_from, _to, { type }) => counts.set(type, (counts.get(type) ?? 0) + 1)
   return counts
 }
 
-test('stores that are in step send each other no digests', () => {
+test('replicas that are in sync exchange no digests', () => {
   const bed = new Bed()
   bed.answered(bed.world.clients.call('create', 'task', undefined, { at: bed.inMs(60_000) }))
   bed.pass(3000)
@@ -22,7 +22,7 @@ test('stores that are in step send each other no digests', () => {
   expect(counts.get('digest')).toBeUndefined()
 })
 
-test('a replica sends another one nothing that is on its way from the owner', () => {
+test('a replica does not forward changes that are in flight from the owner', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
@@ -36,7 +36,7 @@ test('a replica sends another one nothing that is on its way from the owner', ()
   expect([[...senders], bed.holders('t19').sort()]).toEqual([[a], [a, b, c].sort()])
 })
 
-test('but what the owner does not get there, also while it goes on writing', () => {
+test('a replica forwards changes that a busy owner cannot deliver', () => {
   const bed = new Bed()
   const [a, , c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
@@ -48,7 +48,7 @@ test('but what the owner does not get there, also while it goes on writing', () 
   expect(bed.holders('t0')).toContain(c)
 })
 
-test('a change is told at once, and answered until both know', () => {
+test('a change triggers digests until the replicas know that they are in sync', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.pass(3000)
@@ -68,7 +68,7 @@ test('a change is told at once, and answered until both know', () => {
   }
 })
 
-test('digests that are lost are sent again, whoever’s they were', () => {
+test('lost digests are resent in both directions', () => {
   const bed = new Bed()
   const [a, b] = [...bed.list()] as [string, string]
   bed.pass(3000)
@@ -82,24 +82,24 @@ test('digests that are lost are sent again, whoever’s they were', () => {
     const replica = bed.site(of).process?.replication.replica(0)
     return replica?.peers.get(store)?.reported?.equals(replica.synced)
   }
-  // Who acts has heard from all that they have it; of the others nobody knows.
+  // The owner knows the replica's state from its confirmations, but the replica does not know the owner's.
   expect([said(a, b), said(b, a)]).toEqual([true, false])
   bed.world.network.send = send
   bed.pass(1500)
   expect([said(a, b), said(b, a)]).toEqual([true, true])
 })
 
-// Trace 50. A store comes into a list, and tells of itself before another has that view. The view comes there, the
-// store counts as not ready, and what it says each 10 s is what it had said already: it is passed over for good
-// there, and acts elsewhere. (who is new to a list is asked, and has to say it again)
-test('a store that comes into a list says again that it is ready, though it has said so before', () => {
+// Trace 50. A member joins a replica set and announces its readiness before a peer has the new view. The view change
+// then resets that readiness at the peer. The peer must query again, or the two would permanently disagree about the
+// owner.
+test("a peer learns a new replica's readiness again after a late view change", () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.pass(3000)
   for (const of of [a, c]) {
     const replica = bed.site(of).process?.replication.replica(0)
-    // Its view had another store in place of b until now, while b saw the new one already, and told of itself.
+    // Simulate a peer whose view lacked b when b announced its readiness.
     if (replica !== undefined) replica.list = replica.list.map(store => (store === b ? 'another' : store))
     replica?.viewChanged(bed.world.agenda.now)
     expect(replica?.isReadyAt(b)).toBe(false)
@@ -108,7 +108,7 @@ test('a store that comes into a list says again that it is ready, though it has 
   }
 })
 
-test('one word for all ranges goes to each that is in step, and who hears another sum twice tells each range by itself', () => {
+test('replicas in sync exchange one summary, and fall back to digests when summaries differ', () => {
   const bed = new Bed({ ranges: 4 }, { digestIdleMs: 1000 })
   const [a, b] = [...bed.list()] as [string, string]
   bed.answered(bed.world.clients.call('create', 'task', undefined, { at: bed.inMs(600_000) }))
@@ -118,7 +118,7 @@ test('one word for all ranges goes to each that is in step, and who hears anothe
   expect(counts.get('digest')).toBeUndefined()
   expect(counts.get('sync-summary')).toBeGreaterThanOrEqual(6 * 9)
   expect(counts.get('sync-summary')).toBeLessThanOrEqual(6 * 11)
-  // No protocol does this: one takes the other for what it is not, and holds it for in step.
+  // Corrupt a's record of b's state while a still considers b in sync.
   const peer = bed.site(a).process?.replication.replica(0)?.peers.get(b)
   const heard = peer?.stateNumber as number
   if (peer !== undefined) peer.stateNumber = heard ^ 1
@@ -130,7 +130,7 @@ test('one word for all ranges goes to each that is in step, and who hears anothe
   expect(counts.get('digest')).toBeUndefined()
 })
 
-test('the instants of many ranges are spread over the period', () => {
+test('periodic work for many ranges is spread over the period', () => {
   const slots = Array.from({ length: 1000 }, (_, range) => slotAfter(5000, 10_000, range))
   for (const at of slots) {
     expect(at).toBeGreaterThan(5000)
@@ -143,7 +143,7 @@ test('the instants of many ranges are spread over the period', () => {
   expect(slotAfter(slotAfter(0, 700, 3), 700, 3) - slotAfter(0, 700, 3)).toBeCloseTo(700)
 })
 
-test('a tick looks at what is awake, and at the rest when its time has come', () => {
+test('a tick visits woken items, and other items only when they are due', () => {
   const schedule = new TickSchedule<string>()
   const looked: string[] = []
   const tick = (now: number, at: number): string[] => {
@@ -160,10 +160,10 @@ test('a tick looks at what is awake, and at the rest when its time has come', ()
   expect(tick(500, 0)).toEqual([])
   schedule.wake('a')
   expect(tick(600, 90_000)).toEqual(['a'])
-  // Its time was an earlier one before: it is looked at for nothing.
+  // The item's earlier deadline still causes one harmless visit.
   expect(tick(1000, 90_000)).toEqual(['a'])
   expect(tick(89_000, 0)).toEqual([])
-  // After a sleep of an hour.
+  // Simulate a one-hour suspension.
   expect(tick(3_600_000, Number.POSITIVE_INFINITY)).toEqual(['a'])
   expect(tick(7_200_000, 0)).toEqual([])
 })

@@ -1,22 +1,21 @@
-/** Two stores carry out one request, and do not hear each other: records that differ at equal contexts do not stay so. */
+/** Tests that replicas converge after two disconnected members execute the same request. */
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
 import type { ReplicationMessage } from '../../../src/protocols/replication/messages.ts'
 import { Bed } from './bed.ts'
 
-// Trace 75. A makes a task, runs it to its end, and dies before anybody hears of it. The caller asks B, which makes
-// the same one; there it fails for good. A is back. The range has moved to C, which copies A's record first: it has
-// ended, all have it, and it goes. Then C copies B's, which it does not have: it stays there, and nowhere else.
-// (rule 9)
-test('what may have ended at some of the stores is compared once all are in step, and not only after half an hour', () => {
+// Trace 75 (rule 9). A creates and completes a task, then crashes before replicating it. The caller retries at B, where
+// the task fails permanently. The new owner C copies A's finished record and drops it. C then copies B's record, which
+// remains only on C although the version vectors match.
+test('a duplicate creation triggers a record comparison as soon as the replicas are in sync', () => {
   for (const isNoticed of [true, false]) {
     const bed = new Bed()
     const [owner, replica, third] = [...bed.list()] as [string, string, string]
     bed.answered(bed.world.clients.call('create', 'task', owner, { at: bed.inMs(600_000) }))
     bed.pass(2000)
     expect(bed.holders('task').length).toBe(3)
-    // As if it had ended there under the other store's change.
+    // Simulate the other member's change having ended the task on these replicas.
     for (const store of [replica, third]) (bed.site(store).process as Process).made.drop(0, 'task')
     const process = bed.site(owner).process as Process
     if (isNoticed) process.made.madeAgain.add(0)
@@ -26,10 +25,10 @@ test('what may have ended at some of the stores is compared once all are in step
   }
 })
 
-// Trace 78. A stand-in makes a task, and dies before anybody hears of it. The caller asks the owner, which makes the same
-// one, and runs it. The stand-in is back. The owner copies its record, and retires its list before that copy is synced:
-// by the owner's tail the replica has everything, and drops the ended record. Then the stand-in's comes, and lives. (rule 5)
-test('trace 78: the end of a task stays at a replica until that has what the stores of a retired list had', () => {
+// Trace 78 (rule 5). A temporary owner creates a task and crashes before replicating it. The caller retries at the
+// owner, which runs the task. Later, the owner copies the temporary owner's record and retires that replica set before
+// the copy is synced. If a replica dropped its finished record now, the late copy would resurrect the task.
+test('trace 78: a replica keeps a finished record until it has the changes of a retired replica set', () => {
   const bed = new Bed({ replicas: 2 })
   const [owner, replica] = [...bed.list()] as [string, string]
   const standIn = [...bed.world.sites.keys()].find(store => store !== owner && store !== replica) as string
@@ -46,7 +45,7 @@ test('trace 78: the end of a task stays at a replica until that has what the sto
   bed.restart(replica)
   bed.pass(15_000)
   expect(bed.starts('task')).toHaveLength(1)
-  // The owner's disk is slow, and so is the way from the stand-in to the replica.
+  // Slow down the owner's disk and the link from the temporary owner to the replica.
   bed.site(owner).slowUntil = bed.world.agenda.now + 3000
   const { network } = bed.world
   const send = network.send.bind(network)

@@ -1,12 +1,12 @@
-/** Stores that lose everything when their process ends: they take part, and nothing is acknowledged or let go for them. */
+/** In-memory members replicate data, but do not count toward durable acknowledgements or range deletion. */
 
 import { describe, expect, test } from 'vitest'
 import type { Dot } from '../../../src/model/task/versions.ts'
 import { ackViewOf, countOf } from '../../../src/protocols/replication/acknowledgements.ts'
 import { Bed } from './bed.ts'
 
-describe('stores without a disk', () => {
-  test('take part, and count for any only', () => {
+describe('in-memory replicas', () => {
+  test("count toward the 'any' acknowledgement level, but not 'majority'", () => {
     const [owner, ...others] = new Bed().list() as [string, ...string[]]
     const bed = new Bed({ memoryOnly: others })
     bed.world.clients.call('create', 'task', owner, { at: bed.inMs(60_000) })
@@ -26,7 +26,7 @@ describe('stores without a disk', () => {
     expect(told).toEqual(['any 3'])
   })
 
-  test('count where nobody has a disk', () => {
+  test("count toward 'majority' if no replica has a disk", () => {
     const memoryOnly = new Bed().list()
     const bed = new Bed({ memoryOnly })
     const op = bed.world.clients.call('create', 'task', memoryOnly[0] as string, { at: bed.inMs(60_000) })
@@ -41,7 +41,7 @@ describe('stores without a disk', () => {
     expect(told).toEqual(['3'])
   })
 
-  test('are nobody to let go of a range for', () => {
+  test('do not allow a former replica to delete its durable copy', () => {
     const list = new Bed({ stores: 4 }).list() as [string, string, string]
     const [, ...others] = list
     const bed = new Bed({ stores: 4, memoryOnly: others })
@@ -58,7 +58,7 @@ describe('stores without a disk', () => {
     expect(bed.holders('task')).toContain(spare)
     bed.restart(away)
     bed.pass(5000)
-    // Of the list one has a disk, and W is two.
+    // Only one replica has a disk, and the write quorum is two.
     expect(bed.role(spare)).toBe('outside')
     expect(bed.holders('task')).toEqual([...list, spare].sort())
   })

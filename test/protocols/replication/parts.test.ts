@@ -1,4 +1,4 @@
-/** The small parts: what is held for sending again, when a change counts, and which lists have to be asked. */
+/** Unit tests for the change log, acknowledgements, range deletion and former replica sets. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -30,7 +30,7 @@ describe('the change log', () => {
     return log
   }
 
-  test('gives what a peer lacks, in order', () => {
+  test('returns the changes that a peer lacks, in order', () => {
     expect(
       filled(9)
         .lacking(upTo(9), upTo(6), 1e6)
@@ -39,18 +39,18 @@ describe('the change log', () => {
     expect(filled(9).lacking(upTo(9), upTo(9), 1e6)).toEqual([])
   })
 
-  test('says that it no longer holds all of it', () => {
+  test('returns undefined if it cannot supply every missing change', () => {
     const log = filled(9)
     log.trim(upTo(5))
     expect(log.lacking(upTo(9), upTo(4), 1e6)).toBeUndefined()
     expect(log.lacking(upTo(9), upTo(5), 1e6)).toHaveLength(4)
-    // What a hole hides is in records only.
+    // Only copying records can fill a hole.
     expect(
       log.lacking(upTo(9), VersionVector.from([{ actor: 1, n: 9 }], [{ actor: 1, n: 7 }]), 1e6),
     ).toBeUndefined()
   })
 
-  test.each([true, false])('keeps a burst only while the stores go on confirming it (%s)', isConfirmed => {
+  test.each([true, false])('retains a burst only while replicas keep confirming it (%s)', isConfirmed => {
     const log = new ChangeLog({ changesMax: 1000, bytesMax: 100, burstBytesMax: 10_000 })
     for (let n = 1; n <= 50; n++) log.push(batchOf({ actor: 1, n }, [], new Uint8Array(100)))
     for (let n = 1; n <= 5; n++) {
@@ -87,7 +87,7 @@ describe('the change log', () => {
     expect(lacking(vector(3, 3))).toEqual([])
   })
 
-  test('holds no frames for changes that stay', () => {
+  test('copies long-lived changes out of their network frames', () => {
     const log = new ChangeLog({ changesMax: 100, bytesMax: 1e6 })
     const frame = new Uint8Array(1000).fill(7)
     const push = (n: number): void =>
@@ -112,12 +112,12 @@ describe('the change log', () => {
     expect(log.lacking(upTo(3), upTo(2), 1e6)?.[0]?.bytes.buffer).not.toBe(frame.buffer)
   })
 
-  test('sends no more at once than it may', () => {
+  test('stops returning changes at the byte limit', () => {
     expect(filled(100).lacking(upTo(100), upTo(0), 55)).toHaveLength(6)
   })
 })
 
-describe('a change counts', () => {
+describe('acknowledging a change', () => {
   const view = (has: Record<string, number>, parts: Partial<AckView> = {}): AckView => ({
     list: ['a', 'b', 'c'],
     quorum: 2,
@@ -194,7 +194,7 @@ describe('a change counts', () => {
     expect(copies(which, of)).toBe(wanted)
   })
 
-  test('once, and each for itself', () => {
+  test('notifies each waiter once, when its own change is confirmed', () => {
     const acks = new Acknowledgements()
     const told: string[] = []
     acks.wait({ actor: 1, n: 1 }, 'majority', count => told.push(`1: ${count}`))
@@ -207,7 +207,7 @@ describe('a change counts', () => {
     expect(acks.length).toBe(0)
   })
 
-  test('not for who has given up', () => {
+  test('does not notify a cancelled waiter', () => {
     const acks = new Acknowledgements()
     const told: string[] = []
     const giveUps = ['a', 'b', 'c'].map(name =>
@@ -222,7 +222,7 @@ describe('a change counts', () => {
     expect(acks.length).toBe(0)
   })
 
-  test('as the plain rule says, whatever waits and however far the stores are', () => {
+  test('matches the per-change rule for any waiters and replica progress', () => {
     const stores = ['a', 'b', 'c', 'd']
     const vector = fc.record({ n: fc.nat(6), hole: fc.nat(6), other: fc.nat(3) }).map(({ n, hole, other }) =>
       VersionVector.from(
@@ -288,11 +288,11 @@ describe('a change counts', () => {
   })
 })
 
-test('of two stores those that are up have it, else a majority', () => {
+test("the default acknowledgement level is 'up' for two members and 'majority' otherwise", () => {
   expect([1, 2, 3, 5].map(defaultCopies)).toEqual(['majority', 'up', 'majority', 'majority'])
 })
 
-test('a store lets go only if all of the list have what it has, and W of them on a disk', () => {
+test('a member deletes a range only when all replicas have its data, with a quorum on disk', () => {
   const letsGo = (
     durables: readonly boolean[],
     parts: { durable?: boolean; isBusy?: boolean; leaves?: boolean; n?: number } = {},
@@ -320,15 +320,15 @@ test('a store lets go only if all of the list have what it has, and W of them on
   expect(letsGo([true, true, true], { isBusy: true })).toBe(false)
   expect(letsGo([true, false, true])).toBe(true)
   expect(letsGo([true, false, false])).toBe(false)
-  // Who leaves for good may be the last that has a disk.
+  // A departing member may be the last one with a disk.
   expect(letsGo([false, false, false], { leaves: true })).toBe(true)
   expect(letsGo([false, false], { leaves: true })).toBe(false)
-  // Memory for memory: nothing is lost by that.
+  // An in-memory member loses no durability by relying on other in-memory members.
   expect(letsGo([false, false, false], { durable: false })).toBe(true)
 })
 
-describe('lists', () => {
-  test('any W of a list and as many as are asked have one in common', () => {
+describe('replica sets', () => {
+  test('the required responses overlap every write quorum', () => {
     for (let size = 1; size <= 7; size++) {
       for (let quorum = 1; quorum <= size; quorum++)
         expect(
@@ -337,7 +337,7 @@ describe('lists', () => {
     }
   })
 
-  test('of two words about a list the later one counts, and of equal times that it is over', () => {
+  test('the later update of a former set wins, and retirement wins a tie', () => {
     const open = FormerLists.NONE.add(['a', 'b'], 2, 1000)
     const over = open.retire(() => true)
     expect(open.join(over).open).toEqual([])
@@ -348,7 +348,7 @@ describe('lists', () => {
     expect(over.join(again).open).toHaveLength(1)
   })
 
-  test('are a join: any order ends alike', () => {
+  test('former sets converge in any merge order', () => {
     const step = fc.record({ of: fc.nat(2), at: fc.nat(5), retire: fc.boolean() })
     const lists = fc.array(step, { maxLength: 6 }).map(steps =>
       steps.reduce((all, { of, at, retire }) => {
@@ -366,7 +366,7 @@ describe('lists', () => {
     )
   })
 
-  test('an answer counts when what it had is applied, and only in its own round', () => {
+  test('a response counts only in its own round, and only once its changes are applied', () => {
     const round = new QuorumRound(7, 'v', 0)
     const list = [{ members: ['me', 'b', 'c'], quorum: 2 }]
     const answer = { viewId: 'v', vector: upTo(4), ready: true, active: false, durable: true }
@@ -377,7 +377,7 @@ describe('lists', () => {
     expect(isSure(round, list, 'me', upTo(4), () => false)).toBe(true)
   })
 
-  test('who has left the mesh, or is gone for long, is waited for no longer', () => {
+  test('a quorum round does not wait for removed or long-gone members', () => {
     const round = new QuorumRound(7, 'v', 0)
     const list = [{ members: ['a', 'b', 'c'], quorum: 2 }]
     const gone = new Set(['a'])

@@ -1,6 +1,6 @@
 /**
- * What is sent to another store and not confirmed, against a pipe that loses for a while, in a range that is never quiet:
- * once nothing is lost any more, all that there was has arrived within the longest patience and what the way takes.
+ * Tests retransmission over a temporarily lossy link in a busy range. Once the loss ends, all earlier changes must
+ * arrive within the maximum retransmission timeout plus the link delay.
  */
 
 import fc from 'fast-check'
@@ -17,11 +17,11 @@ import { VersionVector } from '../../../src/protocols/replication/version-vector
 const [OWN, OTHER] = [0, 1]
 const STEP_MS = 10
 const TICK_MS = 50
-/** The longest patience is two seconds, and one resend may begin just before the end of the losses. */
+/** The maximum timeout is two seconds, and a resend may be lost just before the link recovers. */
 const ARRIVES_MS = 3000
 
 interface Line {
-  /** Chance of a change of the sender, and of one of the receiver, in a step. */
+  /** The probability per step of a write by the sender. `others` is the same for the receiver. */
   readonly own: number
   readonly others: number
   readonly loss: number
@@ -30,7 +30,7 @@ interface Line {
   readonly syncMs: number
 }
 
-/** Who acts, and pushes; the log is never trimmed. */
+/** An owner that pushes changes. Its log is never trimmed. */
 class Sender {
   readonly peer = new PeerProgress()
   readonly #log = new ChangeLog(REPLICATION_DEFAULTS.log)
@@ -96,7 +96,7 @@ function run(line: Line, float: () => number): number {
       if (each.at <= now) each.what()
       else due.push(each)
     if (float() < line.own) sender.change(OWN, sender.applied.of(OWN) + 1, now)
-    // The receiver's own change is there at once, and the sender hears of it.
+    // The receiver applies its own change immediately, and the sender receives it.
     if (float() < line.others && !isLost()) {
       const n = has.of(OTHER) + 1
       if (sender.applied.of(OTHER) === n - 1) {
@@ -114,7 +114,7 @@ function run(line: Line, float: () => number): number {
   return now - healedAt
 }
 
-test('what was lost arrives in time, whatever is sent and confirmed meanwhile', () => {
+test('lost changes arrive in time despite concurrent writes and confirmations', () => {
   let [worst, isBusy] = [0, 0]
   fc.assert(
     fc.property(

@@ -1,4 +1,7 @@
-/** Traces of stores that start again, or come, while others act (docs/internals/replication.md): nothing is owned twice. */
+/**
+ * Regression scenarios (traces) in which members restart or join. A range must not get two owners. The rule numbers
+ * refer to docs/internals/replication.md.
+ */
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../../sim/replication/process.ts'
@@ -20,7 +23,7 @@ function replicaOf(bed: Bed, store: string): RangeReplica {
   return replica
 }
 
-/** The first of three has been away, the second acts; the first starts again, and the second hears nothing of it yet. */
+/** Restarts the first replica after the second has taken over. The second learns of it only when `hears` is called. */
 function withRestart(): { bed: Bed; names: [string, string, string]; hears: () => void } {
   const bed = new Bed()
   const names = [...bed.list()] as [string, string, string]
@@ -44,15 +47,14 @@ function withRestart(): { bed: Bed; names: [string, string, string]; hears: () =
   return { bed, names, hears }
 }
 
-// Trace 53. A is back after a restart, and first of the list by its view. C answers, so A knows all that was
-// acknowledged, is sure, and acts. B, which acted meanwhile, has not heard of A yet: it takes a creation and
-// carries it out, with C; so does A. Or an end that B has just written is not at C yet, and A runs it again. The
-// same with each newcomer that becomes ready, and each view that moves a range between stores that live. (rule 4)
-test('trace 53: who starts again does not act before who acts meanwhile has heard of it, and ceased', () => {
+// Trace 53 (rule 4). A restarts and is first in the replica set. C's response gives A every acknowledged change, but
+// the interim owner B does not know that A is back. If A took over now, both could run the same task. The same applies
+// whenever a range moves between live members.
+test('trace 53: a restarted member waits until the interim owner releases the range', () => {
   const { bed, names, hears } = withRestart()
   const [a, b, c] = names
   bed.pass(2500)
-  // C has answered: with it A knows all that was acknowledged.
+  // C has responded, so A has every acknowledged change.
   const { round } = replicaOf(bed, a)
   expect([...(round?.answers.keys() ?? [])]).toEqual([c])
   expect(bed.role(a)).toBe('activating')
@@ -64,14 +66,14 @@ test('trace 53: who starts again does not act before who acts meanwhile has hear
   expect(replicaOf(bed, a).unsure).toBe(false)
 })
 
-test('trace 53: who lives, and is not heard at all, is not waited for for ever', () => {
+test('trace 53: the wait for a live but silent owner times out', () => {
   const { bed, names } = withRestart()
   const [a, b] = names
   bed.pass(bed.world.protocol.unsureWhenActsMs + bed.world.protocol.unsureAfterStartMs)
   expect(bed.armed().sort()).toEqual([a, b].sort())
 })
 
-test('trace 53: who cannot be connected with is waited for as long as it takes to start', () => {
+test('trace 53: the wait for an unreachable owner ends after the startup timeout', () => {
   const { bed, names } = withRestart()
   const [a, b] = names
   bed.world.network.cut(b, a)
@@ -79,7 +81,7 @@ test('trace 53: who cannot be connected with is waited for as long as it takes t
   expect(bed.role(a)).toBe('owner')
 })
 
-test('who has seen others act since it started does not wait for those that may be starting as well', () => {
+test('a member that has seen another owner since its start skips the startup wait', () => {
   for (const hasSeen of [true, false]) {
     const bed = new Bed({}, { unsureAfterStartMs: 10_000 })
     const [a, b, c] = [...bed.list()] as [string, string, string]
@@ -100,10 +102,9 @@ test('who has seen others act since it started does not wait for those that may 
   }
 })
 
-// Trace 54. A activates, and waits for B, which is late. C finds an occurrence overdue, and asks A, which disowns
-// the range twice, since it does not act yet. C stands in; A's question had reached it before that, and A takes its
-// answer for its word. Both act. (rules 4 and 14)
-test('trace 54: who is about to act disowns nothing, and nobody that stood in for it goes on', () => {
+// Trace 54 (rules 4 and 14). A is activating and waits for B. C queries A about an overdue occurrence. If A denied
+// ownership, C would become a temporary owner while A still trusted C's earlier release. Both would then own the range.
+test('trace 54: an activating member does not deny ownership, and a temporary owner yields to it', () => {
   const { bed, names, hears } = withRestart()
   const [a, , c] = names
   bed.pass(300)
@@ -122,7 +123,7 @@ test('trace 54: who is about to act disowns nothing, and nobody that stood in fo
   expect(bed.armed()).toEqual([a])
 })
 
-test('trace 54: an answer of a store that has begun to act since says nothing any more', () => {
+test("trace 54: a member's release is void once it claims ownership", () => {
   const { bed, names, hears } = withRestart()
   const [a, , c] = names
   bed.pass(300)
@@ -138,9 +139,9 @@ test('trace 54: an answer of a store that has begun to act since says nothing an
   expect(bed.armed()).toEqual([a])
 })
 
-// Trace 55. A has just started again when its machine stops it for some seconds. It goes on; its timers come first,
-// the 5 s are over, and it acts unsure, with all answers in its queues. (rule 4)
-test('trace 55: time in which the process itself stood still counts against nobody', () => {
+// Trace 55 (rule 4). A is suspended just after a restart. On resuming, its timers fire first. It must not time out and
+// become an unconfirmed owner while the responses are still queued.
+test('trace 55: suspended time does not count toward the activation timeout', () => {
   const bed = new Bed()
   const [a, b] = [...bed.list()] as [string, string, string]
   bed.crash(a)
@@ -152,7 +153,7 @@ test('trace 55: time in which the process itself stood still counts against nobo
   process.tick = () => {}
   process.receive = (from, message) => void late.push(() => receive.call(process, from, message))
   bed.pass(20_000)
-  // What was late comes in the order in which it was due: first a timer.
+  // Delayed events run in their original order, starting with a timer.
   Object.assign(process, { tick, receive })
   process.tick()
   expect(bed.role(a)).toBe('activating')
@@ -163,11 +164,10 @@ test('trace 55: time in which the process itself stood still counts against nobo
   expect(bed.role(b)).toBe('replica')
 })
 
-// Trace 74. A stands still for 25 s. B takes over; a task gets another definition there, runs, and is paused. A
-// wakes up, and finds calls and timers of all that time, which come before any word of the others: it begins what
-// has run, and makes the task anew, whose later life takes the place of what the others have, with its pause. Or it
-// finds that C had handed a range over to it, and acts at once; that was 20 s ago. (rule 4)
-test('trace 74: who stood still for long asks before it acts on, and who was only late acts on', () => {
+// Trace 74 (rule 4). A is suspended for 25 s, and B takes over. On resuming, A sees queued calls and timers before any
+// message from its peers. Without activating again, it would repeat runs, overwrite newer definitions or accept a stale
+// handover.
+test('trace 74: an owner activates again after a long suspension, but not after a short one', () => {
   for (const [sleptMs, asks] of [
     [1000, false],
     [5000, true],
@@ -187,7 +187,7 @@ test('trace 74: who stood still for long asks before it acts on, and who was onl
   }
 })
 
-test('who wakes up and reaches nobody waits until it does, or knows that it is alone', () => {
+test('a resumed owner waits until it reaches a peer or knows that it is isolated', () => {
   for (const isAlone of [false, true]) {
     const bed = new Bed({}, { unsureAfterMs: 100, unsureAfterStartMs: 100 })
     const [a, ...others] = [...bed.list()] as [string, string, string]
@@ -209,7 +209,7 @@ test('who wakes up and reaches nobody waits until it does, or knows that it is a
   }
 })
 
-test('trace 74: a range that was handed over while it slept is not taken when it wakes up', () => {
+test('trace 74: a handover queued during a suspension is ignored on resume', () => {
   const bed = new Bed()
   const [a, b] = [...bed.list()] as [string, string, string]
   const process = processOf(bed, b)
@@ -226,12 +226,12 @@ test('trace 74: a range that was handed over while it slept is not taken when it
   process.tick()
   for (const each of late) each()
   expect(bed.armed()).toEqual([])
-  // By what the others say, not by what was meant for it long ago.
+  // B becomes the owner through normal activation instead.
   bed.pass(1500)
   expect(bed.armed()).toEqual([b])
 })
 
-test('trace 74: who had seen all others go asks as well, as they may be back; one that never had any does not', () => {
+test('trace 74: a resumed owner activates again even if all peers were down, unless it has no peers', () => {
   for (const stores of [3, 1]) {
     const bed = new Bed({ stores })
     const [a, ...others] = [...bed.list()] as [string, ...string[]]
@@ -249,9 +249,9 @@ test('trace 74: who had seen all others go asks as well, as they may be back; on
   }
 })
 
-// Trace 56. A newcomer copies a range when its time is over. It acts, and starts what the part that has come says
-// is open; the context that would tell that it has ended comes with the last chunk. (rule 4)
-test('trace 56: a newcomer does not begin with half of a copy', () => {
+// Trace 56 (rule 4). A new member's activation times out during a copy. Taking over could restart finished runs,
+// because the version vector is merged only after the last chunk.
+test('trace 56: a new member does not take ownership during a copy', () => {
   const bed = new Bed({ stores: 4 })
   const [a, , c] = [...bed.list()] as [string, string, string]
   const spare = bed.world.upSites().find(({ disk }) => !bed.list().includes(disk.store))?.disk.store as string
@@ -262,7 +262,7 @@ test('trace 56: a newcomer does not begin with half of a copy', () => {
   const replica = replicaOf(bed, spare)
   for (let i = 0; i < 300 && !replica.activeCopies.isComing; i++) bed.pass(1)
   expect(replica.activeCopies.isComing).toBe(true)
-  // Nobody else is in sight, and it would act at once.
+  // No other member is live, which would normally allow an immediate takeover.
   for (const store of bed.list()) if (store !== spare) bed.site(store).process?.crash(0)
   const { replication } = processOf(bed, spare)
   const { quorum, list } = replica
@@ -277,14 +277,14 @@ test('trace 56: a newcomer does not begin with half of a copy', () => {
     goneSince: () => undefined,
   })
   expect([replica.role, replica.activeCopies.isComing]).toEqual(['activating', true])
-  // The copy ends without a chunk for so long; then it is alone, and acts.
+  // The copy times out, and the isolated member then takes ownership.
   bed.pass(bed.world.protocol.copy.patienceMs + bed.world.protocol.unsureAfterMs + 500)
   expect(replica.role).toBe('owner')
 })
 
-// Trace 58. A newcomer has asked the three that keep a range, which live and are connected, and are later than 30
-// s. It acts, unsure, with nothing, and runs what had completed 42 and 105 s before. (rule 4)
-test('trace 58: a newcomer does not act with nothing while those that have something live, and are only late', () => {
+// Trace 58 (rule 4). The replicas are live and connected, but take over 30 s to respond to a new member. If that member
+// took over without their data, it could repeat completed runs.
+test('trace 58: a new member without data waits longer for slow but live replicas', () => {
   const bed = new Bed({ ranges: 16 })
   const [founder] = bed.world.upSites()
   if (founder === undefined) throw new Error('one is up')
@@ -303,27 +303,26 @@ test('trace 58: a newcomer does not act with nothing while those that have somet
   const { unsureWhenActsMs, unsureWhenNewMs, unsureAfterStartMs } = bed.world.protocol
   bed.pass(unsureWhenActsMs + unsureAfterStartMs + 500)
   expect(first.map(({ role }) => role)).toEqual(first.map(() => 'activating'))
-  // That they are late for ever is no reason to stand still for ever.
+  // The wait is still bounded.
   bed.pass(unsureWhenNewMs)
   expect(first.map(({ role, unsure }) => [role, unsure])).toEqual(first.map(() => ['owner', true]))
 })
 
-// Trace 59. Six join at once. Each first view has all of them, and no view before it. The list of a range is three
-// of these; none has heard of a list that was before. Two answer that they have nothing, so the third is sure, and
-// owns what the founders keep. (rule 4)
-test('trace 59: of newcomers alone that are the list of a range none is sure before those that kept it are heard', () => {
+// Trace 59 (rule 4). Six members join at once, and three of them form a replica set. None knows of the former set.
+// Their empty responses must not confirm an owner, because the original members hold the data.
+test('trace 59: a set of only new members has no confirmed owner until former replicas respond', () => {
   const bed = new Bed({ ranges: 16 })
   const founders = bed.world.upSites()
   const [founder] = founders
   if (founder === undefined) throw new Error('one is up')
-  // All have come before the first of them is told of who is there.
+  // All six are in the roster before any of them gets its first view.
   for (let i = 0; i < 6; i++)
     founder.table.join({ store: `s${4 + i}`, boot: 1, incarnation: 0, state: 'live', at: 0 })
   const admitted = Array.from({ length: 6 }, () => bed.world.admit(founder))
   expect(admitted.map(({ disk }) => disk.store)).toEqual(['s4', 's5', 's6', 's7', 's8', 's9'])
   const isNew = (store: string): boolean => admitted.some(({ disk }) => disk.store === store)
   const send = bed.world.network.send.bind(bed.world.network)
-  // What founders say is late.
+  // Drop the messages from the original members.
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
     if (isNew(from)) send(from, to, message)
   }
@@ -348,10 +347,10 @@ test('trace 59: of newcomers alone that are the list of a range none is sure bef
   ).toEqual([])
 })
 
-// Trace 67. A acts, and is asked by B, whose view has moved the range to it. The answer waits for a sync. Meanwhile
-// A hears of that view: it ceases, and writes that it has begun a run. The sync ends, and A answers that it does
-// not act, with what it had before. B begins the run again, though nobody crashed or was cut off. (rule 4)
-test('trace 67: who ceases between a question and its answer has told what it wrote as it did', () => {
+// Trace 67 (rule 4). The owner's response to its successor waits for a disk sync. Meanwhile, the owner releases the
+// range and records a started run. If the response reported the release with the older version vector, the successor
+// would start the run again.
+test("trace 67: a response that reports a release includes the owner's final writes", () => {
   const { bed, names, hears } = withRestart()
   const [a, b] = names
   const made = bed.answered(bed.world.clients.call('create', 'task', b, { at: bed.inMs(60_000) }))
@@ -370,7 +369,7 @@ test('trace 67: who ceases between a question and its answer has told what it wr
     if (from !== b || message.type !== 'tail' || message.kind !== 'answer' || message.active) return
     answers.push(message.vector.contains(last))
   }
-  // The question has come, and the sync for its answer is under way.
+  // The query has arrived, and the sync for its response is in flight.
   const { viewId, vector, lists } = { viewId: '', vector: VersionVector.EMPTY, lists: FormerLists.NONE }
   const question = { type: 'tail', kind: 'ask', range: 0, number: 7, viewId, vector, lists } as const
   replica.receive(a, { ...question, knowsAllLists: false, ready: true, active: false, durable: true }, 0)
@@ -385,10 +384,9 @@ test('trace 67: who ceases between a question and its answer has told what it wr
   expect(bed.armed()).toEqual([a])
 })
 
-// Trace 72. A range moves from A, whose machine is busy, to B. As A hears of that view a run of it begins; A
-// ceases, and tells B so at once. What it wrote as it did goes with its answer, after a sync. B had asked for 3 s:
-// for who does not act it waits 1 s, so it acted at that word, and began the run again. (rule 4)
-test('trace 72: who says that it has ceased is waited for until it has told what it wrote as it did', () => {
+// Trace 72 (rule 4). A slow owner announces its release immediately, but sends its final writes only after a sync. If
+// the successor applied the 1 s timeout for non-owners, it would restart a run that has already begun.
+test("trace 72: the successor waits for the previous owner's final writes", () => {
   const { bed, names, hears } = withRestart()
   const [a, b] = names
   bed.pass(bed.world.protocol.unsureAfterStartMs + 500)
@@ -410,7 +408,7 @@ test('trace 72: who says that it has ceased is waited for until it has told what
   expect(replicaOf(bed, a).unsure).toBe(false)
 })
 
-test('trace 72: also if it said so before this store began to ask', () => {
+test('trace 72: the successor also waits if the release preceded its activation', () => {
   const { bed, names, hears } = withRestart()
   const [a, b] = names
   bed.pass(bed.world.protocol.unsureAfterStartMs + 500)
@@ -430,33 +428,30 @@ test('trace 72: also if it said so before this store began to ask', () => {
   expect([bed.armed(), replica.unsure]).toEqual([[a], false])
 })
 
-// Trace 70. A leaves, and hands its range to B, which acts. The machines are busy, and B's word is late: after 2 s
-// A went on, beside B, and both carried out what was due. (rule 13)
-test.each(['activate', 'activated'])(
-  'trace 70: who hands over and does not hear acts beside nobody, if %s is lost',
-  lost => {
-    const bed = new Bed()
-    const [a] = bed.list() as [string, string, string]
-    bed.pass(1000)
-    const send = bed.world.network.send.bind(bed.world.network)
-    bed.world.network.send = (from, to, message: ReplicationMessage) => {
-      if (message.type !== lost) send(from, to, message)
-    }
-    processOf(bed, a).replication.handOver()
-    const counts = new Set<number>()
-    for (let i = 0; i < 400; i++) {
-      bed.pass(10)
-      counts.add(bed.armed().length)
-    }
-    expect(Math.max(...counts)).toBe(1)
-    expect(bed.armed()).toHaveLength(1)
-    expect(bed.armed()).not.toContain(a)
-  },
-)
+// Trace 70 (rule 13). A hands its range to B, but B's confirmation is late. If A resumed ownership after the 2 s
+// timeout, both would run the due tasks.
+test.each(['activate', 'activated'])('trace 70: a handover never produces two owners if %s is lost', lost => {
+  const bed = new Bed()
+  const [a] = bed.list() as [string, string, string]
+  bed.pass(1000)
+  const send = bed.world.network.send.bind(bed.world.network)
+  bed.world.network.send = (from, to, message: ReplicationMessage) => {
+    if (message.type !== lost) send(from, to, message)
+  }
+  processOf(bed, a).replication.handOver()
+  const counts = new Set<number>()
+  for (let i = 0; i < 400; i++) {
+    bed.pass(10)
+    counts.add(bed.armed().length)
+  }
+  expect(Math.max(...counts)).toBe(1)
+  expect(bed.armed()).toHaveLength(1)
+  expect(bed.armed()).not.toContain(a)
+})
 
-// The range stayed with the next store until the view changed, while all that do not keep it went on asking the first.
+// Otherwise the successor would keep the range until the next view, while non-replicas still route to the first member.
 test.each(['nothing', 'activate', 'activated'])(
-  'a store whose clock is right again while it hands over gets its range back, if %s is lost',
+  'a member whose clock recovers during a handover regains its range if %s is lost',
   lost => {
     const bed = new Bed()
     const [a] = bed.list() as [string, string, string]

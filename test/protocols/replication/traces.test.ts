@@ -1,4 +1,7 @@
-/** Traces that concern replication (docs/internals/replication.md), each by its number, on stores that run the shipped code. */
+/**
+ * Numbered regression scenarios (traces) for the production replication code. The rule numbers refer to
+ * docs/internals/replication.md.
+ */
 
 import { describe, expect, test } from 'vitest'
 import { check } from '../../../sim/replication/checkers.ts'
@@ -9,16 +12,16 @@ import { answersNeeded } from '../../../src/protocols/replication/range/quorum-r
 import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
 import { Bed } from './bed.ts'
 
-/** First, second and third of the list. */
+/** Returns the three replicas in ownership order. */
 function stores(bed: Bed): [string, string, string] {
   return [...bed.list()] as [string, string, string]
 }
 
 describe('trace 1: the owner dies', () => {
-  test('the next one fires what only another store had, and nothing that was cancelled there', () => {
+  test('the successor recovers creations and cancellations from the third replica', () => {
     const bed = new Bed()
     const [a, b, c] = stores(bed)
-    // B hears nothing of it: the copies are at A and C.
+    // Only A and C receive the changes.
     bed.cut([b], [a, c])
     const made = bed.answered(bed.world.clients.call('create', 'late', a, { at: bed.inMs(900) }))
     const gone = bed.answered(bed.world.clients.call('create', 'gone', a, { at: bed.inMs(900) }))
@@ -34,7 +37,7 @@ describe('trace 1: the owner dies', () => {
   })
 })
 
-test('trace 2: a change that was sent and not synced keeps its dot: the next start is another actor', () => {
+test('trace 2: a restarted member uses a new actor, so the dot of an unsynced change is not reused', () => {
   const bed = new Bed()
   const [a, b] = stores(bed)
   bed.site(a).slowUntil = Number.POSITIVE_INFINITY
@@ -55,7 +58,7 @@ test('trace 2: a change that was sent and not synced keeps its dot: the next sta
   expect(bed.holders('two')).toEqual([...bed.list()].sort())
 })
 
-test('trace 3: who is alone acknowledges nothing', () => {
+test('trace 3: an isolated owner acknowledges nothing', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.cut([a], [b, c])
@@ -68,7 +71,7 @@ test('trace 3: who is alone acknowledges nothing', () => {
   expect(op.answeredAt).toBeNaN()
 })
 
-test('trace 4: two owners in a cut have a log each, and what both wrote is merged', () => {
+test('trace 4: the writes of two owners are merged after a partition', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b, c] = stores(bed)
   const others = bed.world.upSites().map(({ disk }) => disk.store)
@@ -87,7 +90,7 @@ test('trace 4: two owners in a cut have a log each, and what both wrote is merge
   expect(check(bed.world, 'healed')).toEqual([])
 })
 
-test('trace 5: what ended while a store was away is not brought back by it', () => {
+test('trace 5: a returning replica does not resurrect a finished task', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(700) }))
@@ -99,12 +102,12 @@ test('trace 5: what ended while a store was away is not brought back by it', () 
   bed.pass(6000)
   expect(bed.starts('task')).toEqual([a])
   expect(bed.holders('task')).toEqual([])
-  // And it goes everywhere once all know.
+  // Every replica drops the record once all have its end.
   for (const store of [a, b, c]) expect(bed.site(store).process?.records.of(0).size).toBe(0)
 })
 
-describe('trace 6: a range that is left', () => {
-  test('goes context first: a start between the two finds records that cover nothing', () => {
+describe('trace 6: deleting a range', () => {
+  test('a restart after the state is deleted finds no version vector', () => {
     const disk = new Disk('s')
     const vector = VersionVector.from([{ actor: 0, n: 1 }])
     const list = ['s']
@@ -113,7 +116,7 @@ describe('trace 6: a range that is left', () => {
     expect(statesOf(disk.entries).size).toBe(0)
   })
 
-  test('is deleted in that order, and only when the whole list has confirmed', () => {
+  test('a former replica deletes the version vector before the records', () => {
     const bed = new Bed({ stores: 4 })
     const [a, b, c] = stores(bed)
     const spare = bed.world
@@ -123,7 +126,7 @@ describe('trace 6: a range that is left', () => {
     bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
     bed.crash(c)
     bed.pass(5000)
-    // C is gone, the spare store has its place; now C comes back, and the spare one has to leave again.
+    // The spare member has replaced C. When C returns, the spare must delete the range.
     expect(bed.holders('task')).toContain(spare)
     bed.restart(c)
     bed.pass(5000)
@@ -134,7 +137,7 @@ describe('trace 6: a range that is left', () => {
     expect(kinds.indexOf('delete-records')).toBeGreaterThan(kinds.indexOf('delete-state'))
   })
 
-  test('and a hole covers nothing: a record that it may be of is not dropped for it', () => {
+  test('a version vector with a hole does not cover records that may include the missing change', () => {
     const holed = VersionVector.from([{ actor: 1, n: 5 }], [{ actor: 1, n: 3 }])
     expect(holed.coversAll([{ actor: 1, n: 2 }])).toBe(true)
     expect(holed.coversAll([{ actor: 1, n: 4 }])).toBe(false)
@@ -142,7 +145,7 @@ describe('trace 6: a range that is left', () => {
   })
 })
 
-test('trace 7: a new store takes its copy while the range is served; the seal is for the tail only', () => {
+test('trace 7: a range keeps running tasks while a new member copies it', () => {
   const bed = new Bed()
   const [a] = stores(bed)
   for (let i = 0; i < 30; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
@@ -162,7 +165,7 @@ test('trace 7: a new store takes its copy while the range is served; the seal is
   expect(bed.world.history.unsure).toBe(0)
 })
 
-test('trace 8: after a power cut nobody starts anything before it has heard enough', () => {
+test('trace 8: after a power failure, a member waits for its peers before starting runs', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(400) }))
@@ -171,7 +174,7 @@ test('trace 8: after a power cut nobody starts anything before it has heard enou
   for (const store of [a, b, c]) bed.crash(store)
   bed.restart(b)
   bed.pass(1000)
-  // Alone it would not know of the end.
+  // On its own, B might not know that the task has finished.
   expect(bed.armed()).toEqual([])
   for (const store of [a, c]) bed.restart(store)
   bed.pass(3000)
@@ -179,12 +182,12 @@ test('trace 8: after a power cut nobody starts anything before it has heard enou
   expect(bed.starts('task')).toEqual([a])
 })
 
-test('trace 9: an occurrence that is nobody’s by two views is somebody’s soon', () => {
+test('trace 9: an occurrence still runs when replicas each consider another the owner', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(800) }))
   bed.pass(50)
-  // A believes that B is to act, which believes that A is: both mistake the other's readiness.
+  // A considers B the owner, and B considers A the owner, because they disagree about A's readiness.
   const replicaOf = (store: string) => bed.site(store).process?.replication.replica(0)
   for (const store of [a, b, c]) {
     const replica = replicaOf(store)
@@ -194,7 +197,7 @@ test('trace 9: an occurrence that is nobody’s by two views is somebody’s soo
   }
   bed.world.saw = () => undefined
   const send = bed.world.network.send.bind(bed.world.network)
-  // The gossip that would tell them is lost.
+  // Drop the messages that would correct this.
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
     const { type } = message
     if (from === a && (type === 'digest' || type === 'tail')) return
@@ -206,7 +209,7 @@ test('trace 9: an occurrence that is nobody’s by two views is somebody’s soo
   expect(bed.starts('task').length).toBeGreaterThan(0)
 })
 
-test('trace 10: a completed id that is made again is a new task, also after its record has gone', () => {
+test('trace 10: reusing a completed ID creates a higher generation, even after the record is dropped', () => {
   const bed = new Bed()
   const [a] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { madeAt: bed.inMs(5000) }))
@@ -221,7 +224,7 @@ test('trace 10: a completed id that is made again is a new task, also after its 
   expect(again.outcome).toBe('done')
 })
 
-test('trace 11: a request whose answer was lost makes nothing twice, though its task is done and gone', () => {
+test('trace 11: a retried request is deduplicated after its task has finished and been dropped', () => {
   const bed = new Bed()
   const [a, b] = stores(bed)
   bed.world.clients.lostOf = 1
@@ -261,7 +264,7 @@ test('trace 12: the same id at two owners is one task', () => {
   expect(bed.starts('key')).toHaveLength(1)
 })
 
-test('trace 25: a chunk that comes after custody has deleted joins nothing', () => {
+test('trace 25: a chunk that arrives after range deletion is ignored', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b, c] = stores(bed)
   const spare = bed.world
@@ -290,7 +293,7 @@ test('trace 25: a chunk that comes after custody has deleted joins nothing', () 
   expect(bed.holders('t7')).toEqual([a, b, c].sort())
 })
 
-test('trace 26: of two replaces at once the end of the one that lost does not close the other', () => {
+test('trace 26: finishing the loser of two concurrent replacements does not end the winner', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -301,7 +304,7 @@ test('trace 26: of two replaces at once the end of the one that lost does not cl
     others.filter(store => store !== a),
   )
   bed.pass(2000)
-  // A replaces first, and runs its own; the later one, on the other side, wins, and is due only after the heal.
+  // A replaces the task first and runs its version. B's later replacement wins and is due after the partition ends.
   bed.world.clients.call('create', 'task', a, { at: bed.inMs(100) })
   bed.pass(300)
   const winner = bed.answered(bed.world.clients.call('create', 'task', b, { at: bed.inMs(5000) }))
@@ -312,7 +315,7 @@ test('trace 26: of two replaces at once the end of the one that lost does not cl
   expect(ran).toContain(winner.instants[0])
 })
 
-test('trace 27: a disk image that starts again is another store, and says only what it has', () => {
+test('trace 27: a restored disk image joins as a new member without losing or repeating runs', () => {
   const bed = new Bed({ stores: 4 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'one', a, { at: bed.inMs(9000) }))
@@ -328,14 +331,14 @@ test('trace 27: a disk image that starts again is another store, and says only w
   expect(bed.world.history.broken).toEqual([])
 })
 
-test('trace 28: a known request is acknowledged by its copies, not by being known', () => {
+test('trace 28: a duplicate request is acknowledged only once its change is replicated', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.cut([a], [b, c])
   const op = bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) })
   bed.pass(400)
   expect(bed.holders('task')).toEqual([a])
-  // The caller repeats it, at the same store.
+  // Simulate a retry at the same member.
   const replica = bed.site(a).process?.replication.replica(0)
   let copies = 0
   replica?.acknowledge({ actor: replica.actor, n: 1 }, 'majority', count => {
@@ -349,7 +352,7 @@ test('trace 28: a known request is acknowledged by its copies, not by being know
   expect(bed.answered(op).outcome).toBe('done')
 })
 
-test('trace 29: a cancel is firm only when every store has it that could start the task', () => {
+test('trace 29: a cancellation is final only when every replica has it', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
@@ -363,18 +366,17 @@ test('trace 29: a cancel is firm only when every store has it that could start t
   expect(cancel.firmAt).toBeGreaterThan(cancel.answeredAt)
 })
 
-// Those that the explorer found.
+// The explorer found the following traces.
 
-// Trace 30. A and B, cut from each other, both make a task. B takes A's log, with the cancel; A has not yet B's.
-// All have confirmed the end, A drops the record, and B's creation makes a task there that nobody cancelled. (rule
-// 9)
-test('trace 30: an end that all have does not drop a record before all that they had is here too', () => {
+// Trace 30 (rule 9). A and B create the same task during a partition, and A cancels it. All replicas confirm the
+// cancellation before A receives B's creation. If A dropped the record now, that creation would resurrect the task.
+test("trace 30: a finished record is kept until the other replicas' changes have arrived", () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   bed.world.clients.retryMs = Number.POSITIVE_INFINITY
   bed.cut([a], [b, c])
   bed.pass(1500)
-  // B makes it as well, which nobody else hears; and then takes A's log, with its cancel, before A has B's.
+  // B also creates the task. It receives A's cancellation before A receives B's creation.
   bed.world.clients.call('create', 'task', b, { at: bed.inMs(3000), madeAt: 5 })
   bed.world.clients.call('create', 'task', a, { at: bed.inMs(3000), madeAt: 5 })
   bed.pass(200)
@@ -392,13 +394,13 @@ test('trace 30: an end that all have does not drop a record before all that they
   expect(bed.holders('task')).toEqual([])
 })
 
-// Trace 31. C misses A's creation; B, the next owner, cancels; C gets B's change first, has no base for it, and
-// counts it as applied; then A's creation comes, and lives. (rule 2)
-test('trace 31: the end of a task that comes before its creation is not lost', () => {
+// Trace 31 (rule 2). C misses A's creation, and the next owner B cancels the task. If C applied the cancellation first,
+// it would have no effect and the late creation would survive.
+test('trace 31: a cancellation that arrives before the creation is not lost', () => {
   const bed = new Bed()
   const [a, b, c] = stores(bed)
   const send = bed.world.network.send.bind(bed.world.network)
-  // C hears nothing of what A writes.
+  // C receives none of A's writes.
   bed.world.network.send = (from, to, message: ReplicationMessage) => {
     const isOfA = message.type === 'append' && to === c && from === a
     if (!isOfA) send(from, to, message)
@@ -412,21 +414,21 @@ test('trace 31: the end of a task that comes before its creation is not lost', (
   expect(bed.holders('task')).toEqual([])
 })
 
-// Trace 32. R is 5, the roster 3, W 2. The roster grows to 5, W is 3: of the former list of three, one answer would
-// do, and the two that had acknowledged may be the others. (rule 4)
-test('trace 32: a former list is asked by the W that it had', () => {
+// Trace 32 (rule 4). The roster grows from 3 to 5, so the write quorum grows from 2 to 3. With the new quorum, one
+// response from the former set would suffice, which could miss both members that acknowledged a change.
+test('trace 32: a former replica set keeps its original write quorum', () => {
   const three = ['a', 'b', 'c']
-  // R is 5. Three stores were all there were, and two of them acknowledged; then the roster grew to five.
+  // The replication factor is 5, but the roster had only three members, so two formed a quorum.
   const lists = FormerLists.NONE.add(three, 2, 1000)
   expect(lists.open.map(answersNeeded)).toEqual([2])
   expect(answersNeeded({ members: three, quorum: 3 })).toBe(1)
-  // Of two words about one list the lesser W stays: it asks more.
+  // A merge keeps the smaller write quorum, which requires more responses.
   expect(FormerLists.NONE.add(three, 3, 2000).join(lists).open.map(answersNeeded)).toEqual([2])
 })
 
-// Trace 37. A store that had let go of a range finds itself in its list, in a cut in which all that kept it are
-// gone. It has no former list on its disk, and would be sure. (it asks the list of the view before)
-test('trace 37: who held nothing of a range still asks the list that kept it', () => {
+// Trace 37. A member without data enters a replica set while all previous replicas are unreachable. It has no former
+// set on disk, so it must take that set from the previous view.
+test('trace 37: a member without data still queries the former replica set', () => {
   const bed = new Bed({ stores: 5 })
   const [a, b, c] = stores(bed)
   const others = bed.world
@@ -436,7 +438,7 @@ test('trace 37: who held nothing of a range still asks the list that kept it', (
   bed.answered(bed.world.clients.call('create', 'task', a, { at: bed.inMs(60_000) }))
   bed.cut([a, b, c], others)
   bed.pass(6000)
-  // All of the list is gone for the others: they are the list now, and know that they know too little.
+  // The other members now form the replica set, and their owner is unconfirmed.
   const replica = bed.site(others[0] as string).process?.replication.replica(0)
   expect(replica?.list.every(store => others.includes(store))).toBe(true)
   expect(replica?.lists.open.map(({ members }) => [...members].sort())).toContainEqual([a, b, c].sort())
@@ -447,15 +449,14 @@ test('trace 37: who held nothing of a range still asks the list that kept it', (
   expect(bed.holders('task')).toEqual([a, b, c].sort())
 })
 
-// Trace 38. An unsure owner takes a chunk of a copy, and writes to a record of it: the change goes without its
-// cause, since that is in no context here yet, and others apply it to nothing. (rule 2, and where changes are sent
-// again and again for nothing, the whole is offered as a copy)
-test('trace 38: a change to a record that a copy brought goes with what the record includes', () => {
+// Trace 38 (rule 2). An unconfirmed owner changes a copied record before it has the copy's version vector. The change
+// must list the record's dots as dependencies, or replicas could apply it before they have the record.
+test("trace 38: a change to a copied record depends on that record's earlier changes", () => {
   const bed = new Bed()
   const [a] = stores(bed)
   const replica = bed.site(a).process?.replication.replica(0)
   if (replica === undefined) throw new Error('it is in the list')
-  // The record includes a change of another actor, of which the copy has not brought the context yet.
+  // The record includes another actor's change, which the version vector does not cover yet.
   const foreign = bed.world.actors.learn(Uint8Array.of(9, 9, 9, 9, 9, 9, 9, 9))
   const has = replica.applied
   replica.wrote(new Uint8Array(1), [{ actor: foreign, n: 4 }])
@@ -463,10 +464,9 @@ test('trace 38: a change to a record that a copy brought goes with what the reco
   expect(entry?.after).toContainEqual({ actor: foreign, n: 4 })
 })
 
-// Trace 42. A store joins; a range keeps its three stores, in another order. Who was first had noted the old order,
-// as its members were the same: each holds another for the owner, and nobody acts. (the list is taken anew with
-// each view)
-test('trace 42: the same stores in another order have another owner, by every view', () => {
+// Trace 42. A new view reorders a replica set without changing its members. If a replica kept the old order, each could
+// consider another the owner.
+test('trace 42: reordering a replica set changes the owner on every member', () => {
   const bed = new Bed()
   const before = bed.list()
   for (const { process } of bed.world.upSites()) {
@@ -485,10 +485,9 @@ test('trace 42: the same stores in another order have another owner, by every vi
   }
 })
 
-// Trace 43. All stop at once, in an orderly way. Each hands its ranges to the next, which is about to go itself:
-// each hand-over begins the attempts anew, and a task runs out of them. (who goes takes nothing over, and starts
-// nothing)
-test('trace 43: of two that go at once neither hands over to the other', () => {
+// Trace 43. Several members stop gracefully at once. Each handover to another stopping member would restart the
+// attempts, until a task had none left.
+test('trace 43: two stopping members hand the range to the remaining replica', () => {
   const bed = new Bed()
   const [first, second, third] = bed.list() as [string, string, string]
   for (const store of [first, second]) bed.site(store).process?.replication.handOver()
@@ -499,10 +498,9 @@ test('trace 43: of two that go at once neither hands over to the other', () => {
   expect(bed.armed()).toEqual([third])
 })
 
-// Trace 44. A range moves through many lists within a second, as a mesh is founded. A store that lets go asks the
-// former lists as well, sends them what they lack, and they hold it again, and let go, and send it on: for ever.
-// (only stores of the list are sent changes; only who acts asks former lists)
-test('trace 44: who keeps nothing of a range is answered, and sent nothing of it', () => {
+// Trace 44. A range passes through many replica sets during bootstrap. If former replicas were sent changes, they would
+// store, hand over and delete the range in an endless loop.
+test('trace 44: a member outside the replica set gets a response but no changes', () => {
   const bed = new Bed({ stores: 4, replicas: 2 })
   const [a, b] = stores(bed)
   bed.answered(bed.world.clients.call('create', 'a', a, { at: bed.inMs(60_000) }))
@@ -524,15 +522,14 @@ test('trace 44: who keeps nothing of a range is answered, and sent nothing of it
     ...{ lists: FormerLists.NONE, knowsAllLists: false, ready: false, active: false, durable: true },
   })
   bed.pass(1000)
-  // It would have to let go of it again, and ask others that once kept the range, who would then hold it in turn.
+  // Sending changes would make that member hold the range and delete it again.
   expect(sent).toEqual(['tail'])
   expect(bed.holders('a').sort()).toEqual([a, b].sort())
 })
 
-// Trace 45. A list takes over, and its two stores acknowledge a cancel; then they are cut off, and a third list
-// takes over that was told of the second by nobody. Asking only the lists of its own disk it would be sure. (lists
-// travel with tails)
-test('trace 45: who was told of no list in between hears of it from those that it asks', () => {
+// Trace 45. A second replica set acknowledges a cancellation and is then partitioned. A third set takes over without
+// having seen the second. Its owner must learn of the second set from its peers' tails.
+test('trace 45: a new owner learns of intermediate replica sets from its peers', () => {
   const bed = new Bed({ stores: 6, replicas: 2 })
   const [a, b] = stores(bed)
   const [c, d, e, f] = bed.world
@@ -559,7 +556,7 @@ test('trace 45: who was told of no list in between hears of it from those that i
   }
   const cancelled = bed.answered(bed.world.clients.call('create', 't', a, { at: bed.inMs(60_000) }))
   expect(cancelled.outcome).toBe('done')
-  // They still run something of it, and keep what they have.
+  // a and b still have running attempts, so they keep their data.
   for (const store of [a, b]) processOf(store).isBusy = () => true
   see([a, b, c, d], [c, d], '1')
   bed.pass(1000)
@@ -567,15 +564,15 @@ test('trace 45: who was told of no list in between hears of it from those that i
   expect(bed.answered(bed.world.clients.call('cancel', 't', c)).outcome).toBe('done')
   see([a, b, e, f], [e, f], '2', [c, d])
   bed.pass(2000)
-  // It knows that c and d may have acknowledged what it has not: with the lists of the own disk alone it would be sure.
+  // e is unconfirmed, because it has learned that c and d may have acknowledged changes.
   expect(bed.armed()).toContain(e)
   expect(processOf(e).replication.replica(0)?.unsure).toBe(true)
 })
 
-// Trace 46. A store copies a range, and meanwhile gets old changes from somebody else's log. One makes a task that
-// is long done and gone; the part of the copy where it would be missed has passed; then the context is joined, and
-// covers the task's end. It stays, on this store only. (what the copy covers is not applied beside it)
-test('trace 46: an old change that comes beside a copy makes no task that the copy has the end of', () => {
+// Trace 46. During a copy, a member receives the old creation of a task that has since been dropped. The copy has
+// already passed that ID, and its version vector covers the task's end. Applying the creation would leave the task on
+// this member forever.
+test('trace 46: an old creation received during a copy does not resurrect a finished task', () => {
   const bed = new Bed({ stores: 4, replicas: 2 })
   const [a, b] = stores(bed)
   const other = bed.world
@@ -614,7 +611,7 @@ test('trace 46: an old change that comes beside a copy makes no task that the co
   expect([...process.records.of(0).keys()]).toEqual([])
 })
 
-test('a wait for the copies of a change whose range has gone from the store is not answered, and stops nothing', () => {
+test('awaiting an acknowledgement for a range that the member lacks neither resolves nor throws', () => {
   const bed = new Bed({ stores: 4 })
   bed.pass(1000)
   const outside = bed.world.upSites().find(({ process }) => process?.replication.replica(0) === undefined)

@@ -1,4 +1,4 @@
-/** Contexts against sets of dots, which is what they stand for. */
+/** Compares version vectors with a model based on sets of dots. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -20,11 +20,11 @@ const ALL: readonly Dot[] = Array.from({ length: ACTORS * N_MAX }, (_, i) => ({
   actor: i % ACTORS,
   n: 1 + Math.floor(i / ACTORS),
 }))
-/** What it covers. */
+/** Returns the dots that a vector covers. */
 const setOf = (each: VersionVector): string[] =>
   ALL.filter(({ actor, n }) => each.covers(actor, n)).map(({ actor, n }) => `${actor} ${n}`)
 
-test('a join covers what either does', () => {
+test('join() covers the union of two vectors', () => {
   fc.assert(
     fc.property(vector, vector, (a, b) => {
       const both = new Set([...setOf(a), ...setOf(b)])
@@ -36,7 +36,7 @@ test('a join covers what either does', () => {
   )
 })
 
-test('what lies within another is what both cover', () => {
+test('within() covers the intersection of two vectors', () => {
   fc.assert(
     fc.property(vector, vector, (a, b) => {
       const theirs = new Set(setOf(b))
@@ -46,11 +46,12 @@ test('what lies within another is what both cover', () => {
   )
 })
 
-test('one contains another if it covers all that the other does', () => {
+test('contains() is true if a vector covers every dot of the other', () => {
   fc.assert(
     fc.property(vector, vector, (a, b) => {
       const mine = new Set(setOf(a))
-      // A log that reaches further is more, also where all beyond is holes: its next change is another one.
+      // A higher sequence number matters even if the extra entries are all holes, because it changes the next expected
+      // dot.
       const reaches = [...b.dots()].every(({ actor, n }) => a.of(actor) >= n)
       expect(a.contains(b)).toBe(reaches && setOf(b).every(each => mine.has(each)))
     }),
@@ -58,7 +59,7 @@ test('one contains another if it covers all that the other does', () => {
   )
 })
 
-test('what all cover without a hole is their meet', () => {
+test('meet() covers the common prefix without holes', () => {
   fc.assert(
     fc.property(fc.array(vector, { minLength: 1, maxLength: 4 }), all => {
       const meet = VersionVector.meet(all)
@@ -69,7 +70,7 @@ test('what all cover without a hole is their meet', () => {
   )
 })
 
-test('equal ones have one hash, whatever the numbers of their actors, and others have another', () => {
+test('hashes match exactly for equal vectors, regardless of actor numbering', () => {
   const names = ['aa', 'bb', 'cc']
   const renamed = (each: VersionVector): VersionVector =>
     VersionVector.from(
@@ -86,7 +87,7 @@ test('equal ones have one hash, whatever the numbers of their actors, and others
   )
 })
 
-test('a log has no gaps', () => {
+test("advance() rejects a gap in an actor's sequence", () => {
   const one = VersionVector.EMPTY.advance(4, 1)
   expect(() => one.advance(4, 3)).toThrow('invariant')
   expect(() => one.advance(5, 2)).toThrow('invariant')
@@ -94,7 +95,7 @@ test('a log has no gaps', () => {
   expect(one.withHole(4, 2).cleanOf(4)).toBe(1)
 })
 
-test('a change that is known alone is covered, and nothing that is missing before it', () => {
+test('adding a single change does not cover the missing changes before it', () => {
   fc.assert(
     fc.property(vector, fc.nat(ACTORS - 1), fc.integer({ min: 1, max: N_MAX }), (each, actor, n) => {
       if (each.of(actor) >= n) return

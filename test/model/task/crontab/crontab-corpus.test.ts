@@ -1,6 +1,6 @@
 /**
- * Crontabs of real machines. Beside each is the meaning of every line (`*.expected`), one a row:
- * line | when [zone] | user | marks | command | input, and for what is not taken: line | why.
+ * Parses a corpus of realistic crontabs. Each `*.expected` file has one row per crontab line: `line | schedule [zone] |
+ * user | flags | command | stdin`. The row of a rejected line gives the reason.
  */
 
 import { readdirSync, readFileSync } from 'node:fs'
@@ -49,7 +49,7 @@ const linesOf = (text: string): string[] =>
     .map(line => line.trim())
     .filter(line => line !== '' && !line.startsWith('#'))
 
-test('the corpus has enough that differs', () => {
+test('the corpus has at least 10 files and 150 distinct jobs', () => {
   expect(FILES.length).toBeGreaterThanOrEqual(10)
   const jobs = FILES.flatMap(file => linesOf(textOf(file))).filter(line => !/^[A-Z_]+\s*=/.test(line))
   expect(new Set(jobs).size).toBeGreaterThanOrEqual(150)
@@ -59,12 +59,12 @@ describe.each(FILES)('%s', file => {
   const text = textOf(file)
   const crontab = parseCrontab(text, { form: formOf(file) })
 
-  test('means what stands beside it', () => {
+  test('parses as its .expected file specifies', () => {
     const expected = textOf(file.replace('.crontab', '.expected')).trimEnd().split('\n')
     expect(rowsOf(crontab)).toEqual(expected)
   })
 
-  test('has no line of which nothing is said', () => {
+  test('accounts for every line as an entry, a variable or a rejection', () => {
     const { entries, refused, variables } = crontab
     expect(entries.length + refused.length + variables.length).toBe(linesOf(text).length)
     const lines = text.replace('\ufeff', '').split(/\r?\n/)
@@ -73,11 +73,11 @@ describe.each(FILES)('%s', file => {
     for (const { id } of entries) expect(id).toMatch(/^cron-[0-9a-f]{20}(-\d+)?$/)
   })
 
-  test('its form is found without being told', () => {
+  test('has its format detected automatically', () => {
     expect(parseCrontab(text, { form: 'auto' })).toEqual(crontab)
   })
 
-  test('fires when its own fields say so, by brute force', () => {
+  test('produces the same occurrences as a brute-force search', () => {
     const from = Date.UTC(2025, 1, 27, 22, 58, 30)
     const lines = text.replace('\ufeff', '').split(/\r?\n/)
     let judged = 0
@@ -99,7 +99,7 @@ describe.each(FILES)('%s', file => {
   })
 })
 
-test('a picked time lies in its range, and is picked the same again', () => {
+test('a random (~) time is within its range and stable across parses', () => {
   const { entries } = parseCrontab(textOf('openbsd.system.crontab'), { form: 'system' })
   const picked = entries.filter(({ text }) => text.includes('~')).map(({ schedule }) => whenOf(schedule))
   const again = parseCrontab(`# moved down\n\n${textOf('openbsd.system.crontab')}`, { form: 'system' })

@@ -1,4 +1,7 @@
-/** Schedules as other schedulers write them are refused with a hint, and who follows it gets the instants that were meant. */
+/**
+ * Schedules in another scheduler's syntax are rejected with a hint. Following the hint must produce the intended
+ * occurrences.
+ */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -20,7 +23,7 @@ function hintFor(spec: object): string {
   return expect.unreachable(`${JSON.stringify(spec)} was taken`)
 }
 
-/** What the hint says to write, read as a program. */
+/** Parses the options that the hint suggests. */
 function followed(spec: object): Record<string, string> {
   const hint = hintFor(spec)
   const written = /[Ww]rite ((?:\w+: (?:'[^']*'|\d+)(?:, )?)+)\.?$/.exec(hint)?.[1]
@@ -69,7 +72,7 @@ test.each<[string, string, object]>([
   ['iCalendar', 'FREQ=DAILY;BYHOUR=9;BYMINUTE=30', { cron: '30 9 * * *' }],
   ['Quartz', '0 0 9 15W * ? *', { cron: '0 9 15W * *' }],
   ['EventBridge', '0 9 LW * ? *', { cron: '0 9 LW * *' }],
-])('%s: the hint for %s leads to the same instants', (_, given, meant) => {
+])('%s: the hint for %s produces the same occurrences', (_, given, meant) => {
   expect(timesOf(followed({ cron: given }))).toEqual(timesOf(meant))
 })
 
@@ -78,12 +81,12 @@ test.each([
   ['15 0 9 ? * 7,1', '15 0 9 * * 0,6'],
   ['0 0 9 ? * 2#1', '0 9 * * 1#1'],
   ['0 0 9 ? * 6L', '0 9 * * 5L'],
-  // The same in both.
+  // These patterns mean the same in Quartz and cron.
   ['0 0 9 ? * MON-FRI', undefined],
   ['0 0 9 ? * MON#1', undefined],
   ['0 0 9 ? * */2', undefined],
   ['0 0 9 15 * ?', undefined],
-  // Never of Quartz, which has no day 0, and one `?` in each pattern.
+  // These cannot be Quartz patterns, which have no weekday 0 and exactly one `?`.
   ['0 0 9 ? * 0-5', undefined],
   ['0 0 9 * * 1-5', undefined],
   ['0 9 ? * 2', undefined],
@@ -109,7 +112,7 @@ test.each([
   ],
   ['0 0 0 1 1 ? 2027,2029', 'one task per year'],
   ['weekly', "'0 0 * * 1' for Mondays, as systemd does, or '@weekly' for Sundays"],
-])('what no pattern can say is told so: %s', (given, hint) => {
+])('the hint explains a schedule with no single cron equivalent: %s', (given, hint) => {
   expect(hintFor({ cron: given })).toContain(hint)
 })
 
@@ -117,11 +120,11 @@ test.each([
   ['30 hours', 'Omit tz, or set anchor to the local time of the first occurrence'],
   ['1w', "replace every with cron: '0 0 * * 4'"],
   ['6h', "replace every with cron: '0 */6 * * *'"],
-])('an interval of %s with a zone is no daily pattern', (every, hint) => {
+])('an interval of %s with a time zone gets a hint that fits its length', (every, hint) => {
   expect(hintFor({ every, tz: 'Europe/Paris' })).toContain(hint)
 })
 
-test('an interval that is a pattern, or words, gets its hint as well', () => {
+test('a cron pattern or phrase passed as every gets a hint', () => {
   expect(followed({ every: '*/5 9-17 * * *' })).toEqual({ cron: '*/5 9-17 * * *' })
   expect(followed({ every: 'rate(10 minutes)' })).toEqual({ every: '10 minutes' })
   expect(followed({ every: 'two hours' })).toEqual({ every: '2 hours' })
@@ -145,7 +148,7 @@ function fieldOf(low: number, high: number): fc.Arbitrary<{ text: string; means:
   )
 }
 
-test('whatever the fields of EventBridge are, the pattern of the hint comes at the times that they mean', () => {
+test('the hint for any EventBridge pattern produces the intended occurrences', () => {
   fc.assert(
     fc.property(
       ...([fieldOf(0, 59), fieldOf(0, 23), fieldOf(1, 31), fieldOf(1, 7), fc.boolean()] as const),
@@ -176,7 +179,7 @@ test.each([
   ['@every 5m /job', 'write */5 * * * *'],
   ['CRON_TZ=Asia/Tokyo 0 6 * * * /job', 'on a separate line'],
   ['TZ=Asia/Tokyo 0 6 * * * /job', 'on a separate line'],
-])('a crontab with the line %s is told: %s', (line, hint) => {
+])('the crontab line %s is rejected with the hint: %s', (line, hint) => {
   const { refused, entries } = parseCrontab(line, { form: 'user' })
   expect(entries).toEqual([])
   expect(refused[0]?.reason.endsWith(hint) || refused[0]?.reason.includes(hint), refused[0]?.reason).toBe(

@@ -14,7 +14,7 @@ import { runs } from '../../../support/tasks.ts'
 const user = (...lines: string[]): Crontab => parseCrontab(lines.join('\n'), { form: 'user' })
 const system = (...lines: string[]): Crontab => parseCrontab(lines.join('\n'), { form: 'system' })
 
-describe('the time', () => {
+describe('crontab time fields', () => {
   test.each([
     ['* * * * *', '* * * * *'],
     ['00 07 01 01 *', '0 7 1 1 *'],
@@ -29,7 +29,7 @@ describe('the time', () => {
     ['@midnight', '0 0 * * *'],
     ['@hourly', '0 * * * *'],
     ['@every_minute', '* * * * *'],
-  ])('%s is %s, in both forms', (time, pattern) => {
+  ])('%s parses as %s in user and system crontabs', (time, pattern) => {
     for (const { entries, refused } of [user(`${time} ls`), system(`${time} nobody ls`)]) {
       expect(refused).toEqual([])
       expect(entries[0]).toMatchObject({
@@ -40,7 +40,7 @@ describe('the time', () => {
     }
   })
 
-  test('@reboot is once, @60 is seconds from the end of one run to the next', () => {
+  test('@reboot runs once, and @N waits N seconds after each run', () => {
     expect(user('@reboot ls', '@Reboot ls').entries.map(({ schedule }) => schedule)).toEqual([
       { kind: 'reboot' },
       { kind: 'reboot' },
@@ -94,7 +94,7 @@ describe('the command', () => {
     }
   })
 
-  test('flags of BSD are taken off it, and -s lets no two run at once', () => {
+  test('has BSD flags stripped, and -s prevents overlapping runs', () => {
     const { entries } = system('* * * * * root -n -q ls', '* * * * * root -ns ls', '* * * * * root -x ls')
     expect(entries.map(({ command, overlap }) => [command, overlap])).toEqual([
       ['ls', 'allow'],
@@ -103,7 +103,7 @@ describe('the command', () => {
     ])
   })
 
-  test('in the system form comes after a user, however that is written', () => {
+  test('follows a user name of any style in a system crontab', () => {
     const names = [
       'root',
       '_apt',
@@ -123,7 +123,7 @@ describe('the command', () => {
 })
 
 describe('variables', () => {
-  test('are those above the line, and the latest of a name', () => {
+  test('apply to later lines, and the latest assignment wins', () => {
     const { entries } = user('A=1', '* * * * * one', 'A=2', 'SHELL=/bin/zsh', '* * * * * two')
     expect(entries.map(({ env, shell }) => [env, shell])).toEqual([
       [{ A: '1' }, '/bin/sh'],
@@ -165,7 +165,7 @@ describe('variables', () => {
     ])
   })
 
-  test('after a CRON_TZ that is no zone nothing with a time is taken, until the next', () => {
+  test('an invalid CRON_TZ rejects cron patterns until the next CRON_TZ', () => {
     const { entries, refused } = user(
       'CRON_TZ=Mars/Base',
       '0 0 * * * a',
@@ -179,14 +179,14 @@ describe('variables', () => {
     expect(refused[1]?.reason).toBe('has no time zone, because CRON_TZ on line 1 is invalid')
   })
 
-  test('LOGNAME and USER are those of the account, and can not be set', () => {
+  test('LOGNAME and USER assignments are ignored with a warning', () => {
     const { entries, variables, warnings } = user('LOGNAME=me', 'USER=me', 'HOME=/srv', '* * * * * ls')
     expect(entries[0]?.env).toEqual({ HOME: '/srv' })
     expect(variables).toHaveLength(3)
     expect(warnings.map(({ line }) => line)).toEqual([1, 2])
   })
 
-  test('RANDOM_DELAY is a bound in minutes, and one that is none is none', () => {
+  test('RANDOM_DELAY sets jitter in minutes, and an invalid value disables it with a warning', () => {
     const { entries, warnings } = user(
       'RANDOM_DELAY=45',
       '@daily a',
@@ -207,14 +207,14 @@ describe('a step wider than its field', () => {
     ['0 0 1 */18 *', '0 0 1 */12 *', '18 months'],
     ['0 0 * * */14', '0 0 * * */7', '14 days'],
     ['5-50/100,59 1/1440 * * *', '5-50/60,59 1/24 * * *', '100 minutes'],
-  ])('%s finds the first value only, as in cron, and that is told', (time, pattern, step) => {
+  ])('%s matches only the first value, as in cron, and warns', (time, pattern, step) => {
     const { entries, refused, warnings } = user(`${time} ls`)
     expect(refused).toEqual([])
     expect(entries[0]?.schedule).toMatchObject({ pattern })
     expect(warnings[0]).toMatchObject({ line: 1, reason: expect.stringContaining(`a step of ${step}`) })
   })
 
-  test('comes as cron has it come', () => {
+  test('produces the same occurrences as cron', () => {
     const [each] = user('*/90 * * * * ls').entries
     if (each?.schedule.kind !== 'cron') throw new Error('no pattern')
     const from = new Date('2026-03-10T00:30:00Z')
@@ -236,7 +236,7 @@ describe('ids', () => {
   })
 })
 
-describe('a line that is not taken', () => {
+describe('invalid crontab input', () => {
   test.each<[CrontabForm, string, RegExp]>([
     ['user', '60 * * * * ls', /the minute '60'. Expected 0-59/],
     ['user', '* * 0 * * ls', /the day of month '0'\. Expected 1-31/],
@@ -266,7 +266,7 @@ describe('a line that is not taken', () => {
     expect(crontab.entries.map(each => each.line)).toEqual([3])
   })
 
-  test('is shown in part if it is long', () => {
+  test('an oversized line is truncated in the report', () => {
     const [long] = user(`* * * * * ${'x'.repeat(CRONTAB_LINE_LENGTH_MAX)}`).refused
     expect(long?.reason).toBe(
       `has ${CRONTAB_LINE_LENGTH_MAX + 10} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`,
@@ -274,12 +274,12 @@ describe('a line that is not taken', () => {
     expect(long?.text).toHaveLength(200)
   })
 
-  test('is the first of too many, and the rest is not read', () => {
+  test('parsing stops at the line limit', () => {
     const { refused, entries } = user(...new Array<string>(CRONTAB_LINES_MAX + 5).fill(''), '@daily ls')
     expect([refused.map(({ line }) => line), entries]).toEqual([[CRONTAB_LINES_MAX + 1], []])
   })
 
-  test('has one variable, zone or pattern too many', () => {
+  test('lines beyond the variable, zone or pattern limit are rejected', () => {
     const many = (count: number, line: (i: number) => string): Crontab =>
       user(...Array.from({ length: count }, (_, i) => line(i)))
     expect(many(101, i => `V${i}=1`).refused).toMatchObject(
@@ -297,14 +297,14 @@ describe('a line that is not taken', () => {
     expect(patterns.entries.length + patterns.refused.length).toBe(40_000)
   })
 
-  test('only a default zone that is none throws', () => {
+  test('an invalid default zone or an unknown option throws', () => {
     expect(() => parseCrontab('', { form: 'user', tz: 'Mars/Base' })).toThrow(/not an IANA time zone/)
     expect(() => parseCrontab('', { form: 'user', zone: 'UTC' } as never)).toThrow(
       /^zone is not a known option/,
     )
   })
 
-  test('and, from plain JavaScript, a form or a text that is none', () => {
+  test('an invalid form or text argument throws', () => {
     const loose = parseCrontab as (text: unknown, options?: unknown) => unknown
     expect(() => loose('')).toThrow(/form is undefined\. Expected 'auto'/)
     expect(() => loose('', { form: 'usr' })).toThrow(/form is "usr"/)
@@ -312,17 +312,17 @@ describe('a line that is not taken', () => {
   })
 })
 
-describe('auto', () => {
+describe('crontab format detection', () => {
   test.each<[CrontabForm, string]>([
     ['user', ''],
     ['user', '0 0 * * * root ls\n0 1 * * * /srv/a b\n0 2 * * * /srv/b c'],
     ['system', '@daily www-data ls'],
-  ])('is the %s form: %j', (form, text) => {
+  ])('detects the %s form: %j', (form, text) => {
     expect(parseCrontab(text, { form: 'auto' }).form).toBe(form)
   })
 })
 
-describe('any text at all', () => {
+describe('arbitrary crontab text', () => {
   const word = fc.constantFrom(
     ...[
       '*',
@@ -370,7 +370,7 @@ describe('any text at all', () => {
       .map(list => list.flat().join('')),
   )
 
-  test('is read without a throw, and nothing of it is lost', () => {
+  test('parses without throwing, and every line is accounted for', () => {
     fc.assert(
       fc.property(text, fc.constantFrom<CrontabForm | 'auto'>('user', 'system', 'auto'), (given, form) => {
         const { entries, refused, variables, warnings, form: found } = parseCrontab(given, { form })
@@ -400,7 +400,7 @@ describe('any text at all', () => {
     ['flags', `* * * * * ${'-n '.repeat(20_000)}`],
     ['quotes', `"${'a'.repeat(60_000)}`],
     ['zeros', `${'0'.repeat(60_000)} * * * * ls`],
-  ])('a long line of %s takes no long time', (_, line) => {
+  ])('a long line of %s parses quickly', (_, line) => {
     const forms = ['user', 'system', 'auto'] as const
     expect(cpuMsOf(() => forms.map(form => parseCrontab(`${line}\n${line}`, { form })))).toBeLessThan(1000)
   })

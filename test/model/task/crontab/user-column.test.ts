@@ -1,11 +1,11 @@
-/** The form of a file, by lines of real machines; `?` marks a guess, which must be reported. */
+/** Tests the detection of user and system crontabs. An uncertain guess must produce a warning. */
 
 import { expect, test } from 'vitest'
 import { parseCrontab } from '../../../../src/model/task/crontab/parse.ts'
 
 const read = (text: string) => parseCrontab(text, { form: 'auto' })
 
-/** After the time: an account and a command of /etc/cron.d, or the command of a user. */
+/** The text after the time fields. SYSTEM lines have a user and a command, and USER lines have only a command. */
 const SYSTEM = [
   'root ls',
   'root:wheel/daemon -q /usr/libexec/atrun',
@@ -46,7 +46,7 @@ const USER = [
   'mytool /etc/mytool.conf',
 ]
 
-test.each(SYSTEM)('an account and its command: %s', rest => {
+test.each(SYSTEM)('detects a system crontab: %s', rest => {
   const { form, entries, warnings } = read(`*/5 * * * * ${rest}\n`)
   expect([form, `${entries[0]?.user} ${entries[0]?.command}`]).toEqual(['system', rest.replace(' -q ', ' ')])
   expect(
@@ -56,7 +56,7 @@ test.each(SYSTEM)('an account and its command: %s', rest => {
   ).toBe(true)
 })
 
-test.each(USER)('a command alone: %s', rest => {
+test.each(USER)('detects a user crontab: %s', rest => {
   const { form, entries, warnings } = read(`*/5 * * * * ${rest}\n`)
   expect([form, entries[0]?.command]).toEqual(['user', rest])
   expect(warnings.every(({ reason }) => /command.*set form: 'system' \(--form system\)/.test(reason))).toBe(
@@ -64,7 +64,7 @@ test.each(USER)('a command alone: %s', rest => {
   )
 })
 
-test('a certain form is taken without a notice, and outweighs uncertain ones', () => {
+test('an unambiguous line decides the format without a warning', () => {
   for (const rest of ['root ls', 'touch /srv/alive', '/srv/x', 'uptime'])
     expect(read(`@daily ${rest}`).warnings).toEqual([])
   expect(read('0 0 * * * meteo nice /srv/poll\n0 1 * * * root ls')).toMatchObject({
@@ -77,7 +77,7 @@ test('a certain form is taken without a notice, and outweighs uncertain ones', (
   })
 })
 
-test('a comment decides only where the lines leave it open', () => {
+test('a header comment decides the format only if the lines are ambiguous', () => {
   const header = '# m h dom mon dow user command\n'
   expect(read(`${header}*/5 * * * * touch /srv/alive\n30 4 * * * /usr/local/bin/backup.sh\n`).form).toBe(
     'user',
@@ -90,7 +90,7 @@ test('a comment decides only where the lines leave it open', () => {
   expect(read('0 0 * * * foo bar\n0 0 * * * me /srv/run').form).toBe('user')
 })
 
-test('a form that is named is not doubted', () => {
+test('an explicit format produces no warning', () => {
   expect(parseCrontab('* * * * * foo bar', { form: 'user' }).warnings).toEqual([])
   expect(parseCrontab('* * * * * foo bar', { form: 'system' }).warnings).toEqual([])
 })

@@ -80,7 +80,7 @@ const policy = fc.record(
 const identity = fc.constantFrom({ id: 'a' }, { key: 'order/17' }, { key: 'b', keyTtl: '1h' })
 const profile = fc.constantFrom('performance', 'balanced', 'economy')
 
-test('whatever its options, and whatever the profile of the other node', () => {
+test('an exported task reimports unchanged, for any options and node profile', () => {
   let taken = 0
   fc.assert(
     fc.property(identity, when, policy, profile, profile, (who, time, more, here, there) => {

@@ -1,4 +1,4 @@
-/** Tasks as users of other schedulers type them. The form that the error suggests has to be valid. */
+/** Tests the hints for option names from other schedulers. */
 
 import { expect, test } from 'vitest'
 import { isCarillonError } from '../../../../src/errors.ts'
@@ -68,7 +68,7 @@ test.each<[string, object, string]>([
   ['graphile-worker', { jobKey: 'a' }, "write key: 'a'"],
   ['Celery', { countdown: 10 }, "write after: '10s'"],
   ['snake case', { max_attempts: 4 }, 'write retry: 4'],
-])('%s: %j', (_, options, answer) => {
+])('suggests the equivalent of the %s option %j', (_, options, answer) => {
   const [field] = Object.keys(options)
   expect(answerTo(options)).toContain(`${field} is not a known option: `)
   expect(answerTo(options)).toContain(answer)
@@ -78,11 +78,11 @@ test.each([
   [{ attempts: 3 }, 'retry.attempts is not a known option: write max: 3.'],
   [{ delay: 1000 }, 'retry.delay is not a known option: write base: 1000.'],
   [{ retries: 3 }, 'retry.retries is not a known option: write max: 4, which includes the first attempt.'],
-])('and in retry: %j', (retry, answer) => {
+])('suggests the equivalent of the retry option %j', (retry, answer) => {
   expect(answerTo({ retry })).toBe(answer)
 })
 
-test('all of them are answered at once, and what is no word of anybody comes first', () => {
+test('one error lists all unknown options, with misspellings first', () => {
   const message = answerTo({ data: 1, delay: 5, attempts: 2 })
   expect(message).toBe(
     'data is not a known option: write payload: 1. delay is not a known option: write after: 5. attempts is not a known option: write retry: 2.',

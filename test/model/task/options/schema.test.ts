@@ -1,4 +1,4 @@
-/** Options of a node as people mistype them. */
+/** Common mistakes in node options. */
 
 import { expect, test } from 'vitest'
 import { checkClientShape, checkNodeShape } from '../../../../src/api/options.ts'
@@ -19,7 +19,7 @@ test.each<[object, string]>([
   expect(() => checkNodeShape(options)).toThrow(message)
 })
 
-test('a client is told of no option that it does not have', () => {
+test('hints for a client suggest only client options', () => {
   expect(() => checkClientShape({ secret: 'x' })).toThrow(
     'secret is not a known option: write mesh: { secret }',
   )
@@ -31,13 +31,13 @@ test('a client is told of no option that it does not have', () => {
   )
 })
 
-test('a token may come with its line end, which does not make it longer', () => {
+test("a token's trailing newline is allowed and does not count toward its length", () => {
   const check = (token: string) => (): void => checkNodeShape({ http: { listen: '127.0.0.1:0', token } })
   expect(check('sixteen-letters-\r\n')).not.toThrow()
   expect(check('fifteen-letters\n')).toThrow('Expected a secret of 16 to 512 printable characters')
 })
 
-test('a refusal does not show a secret', () => {
+test('a validation error does not reveal a secret', () => {
   const refused = (): void =>
     checkNodeShape({ http: { listen: '127.0.0.1:0', token: 'my secret token of mine' } })
   expect(refused).toThrow(
@@ -57,13 +57,13 @@ test.each<[string, object, RegExp]>([
   ],
   ['tags', { tags: new Array(1_000_000).fill('a') }, /^tags is .*\. Expected an array of at most 20 tags\.$/],
   ['a long name', { ['x'.repeat(3_000_000)]: 1 }, /^x{97}\.\.\. is not a known option\. /],
-])('what has too many %s is refused in little time', (_, task, message) => {
+])('oversized input is rejected quickly: %s', (_, task, message) => {
   expect(cpuMsOf(() => expect(() => checkTaskShape({ name: 'x', ...task })).toThrow(message))).toBeLessThan(
     1000,
   )
 })
 
-test('of many unknown names in an option the first is told, with what it may have', () => {
+test('the first unknown nested option is reported with the valid options', () => {
   const keep = Object.fromEntries(Array.from({ length: 9 }, (_, i) => [`x${i}`, i]))
   expect(() => checkTaskShape({ name: 'x', keep })).toThrow(
     'keep.x0 is not a known option. Valid options: age, runs',

@@ -25,7 +25,7 @@ beforeEach(() => {
   defaults = defaultsOf()
 })
 
-/** Twice: the second time a name is known, and the short way is open. */
+/** Defines the task twice. The second call can take the fast path, because the handler name is cached. */
 function define(options: unknown, at?: string): DefinitionInput {
   const first = defineTask(options as never, defaults, at)
   const second = defineTask(options as never, defaults, at)
@@ -48,7 +48,7 @@ function policyOf(input: DefinitionInput): object {
   return input.policyText === '' ? {} : JSON.parse(input.policyText)
 }
 
-describe('instants', () => {
+describe('one-shot times', () => {
   test.each<[string, object, number]>([
     ['now', {}, NOW],
     ['after, in ms', { after: 1500 }, NOW + 1500],
@@ -75,7 +75,7 @@ describe('recurring schedules', () => {
     })
   })
 
-  test('every takes an anchor, and else its start', () => {
+  test('every is aligned to anchor, or else to start', () => {
     expect(define({ name: 'x', every: '1h', start: NOW }).schedule).toMatchObject({ anchor: NOW, start: NOW })
     expect(
       define({ name: 'x', every: '1h', anchor: new Date(5), from: 'completion' }).schedule,
@@ -85,7 +85,7 @@ describe('recurring schedules', () => {
     })
   })
 
-  test('a pattern is kept with names that each version reads', () => {
+  test('a cron pattern is stored with short names that every release can read', () => {
     expect(define({ name: 'x', cron: '0 9 * January Monday' }).schedule).toMatchObject({
       pattern: '0 9 * Jan Mon',
     })
@@ -119,12 +119,12 @@ describe('recurring schedules', () => {
 })
 
 describe('the policy', () => {
-  test('of a task that sets nothing is left out', () => {
+  test('is omitted when all options have default values', () => {
     expect(define({ name: 'x' }).policyText).toBe('')
     expect(define({ name: 'x', guarantee: 'at-least-once', priority: 0, tags: [] }).policyText).toBe('')
   })
 
-  test('holds only what differs', () => {
+  test('stores only non-default values', () => {
     const options = {
       name: 'x',
       priority: 5,
@@ -173,7 +173,7 @@ describe('the policy', () => {
     })
   })
 
-  test('comes from the profile where the task says nothing', () => {
+  test('takes unset options from the profile', () => {
     defaults = defaultsOf('performance')
     expect(policyOf(define({ name: 'x' }))).toEqual({ precision: 'high', guarantee: 'exactly-once' })
     expect(policyOf(define({ name: 'x', guarantee: 'at-least-once', precision: 'low' }))).toEqual({
@@ -185,7 +185,7 @@ describe('the policy', () => {
 })
 
 describe('ids and keys', () => {
-  test('a task that is scheduled by itself gets an id near the asked node, whenever it is due; one of a list does not', () => {
+  test('a single task gets an ID in a locally owned range, but a task in a batch does not', () => {
     const asked: boolean[] = []
     const mintId = (isSingle: boolean): string => {
       asked.push(isSingle)
@@ -208,7 +208,7 @@ describe('ids and keys', () => {
     expect(near({ after: 5000 }, '[0]')).toEqual([false, false])
   })
 
-  test('an id that the user gave is not minted', () => {
+  test('a user-supplied ID is not marked as generated', () => {
     expect(define({ name: 'x', id: 'report:2030-01_31.a' })).toMatchObject({
       id: 'report:2030-01_31.a',
       isGenerated: false,
@@ -218,7 +218,7 @@ describe('ids and keys', () => {
     expect(define({ name: 'x' })).toMatchObject({ isGenerated: true, ifAbsent: false })
   })
 
-  test('a key makes the id, from the name and the key', () => {
+  test("a keyed task's ID is derived from its name and key", () => {
     const a = define({ name: 'x', key: 'order-17 ü' })
     expect(a).toMatchObject({ isGenerated: false, ifAbsent: true, keyTtlMs: 86_400_000 })
     expect(a.id).toMatch(/^key-[0-9a-v]{32,}$/)
@@ -265,7 +265,7 @@ describe('payloads', () => {
         id = 5
       })(),
     ],
-  ])('%o is kept as JSON.stringify writes it', payload => {
+  ])('%o is stored as JSON.stringify writes it', payload => {
     expect(define({ name: 'x', payload }).payload).toBe(JSON.stringify(payload))
   })
 
@@ -302,11 +302,11 @@ describe('payloads', () => {
     ['an invalid Date in a field', { at: new Date(Number.NaN) }],
     ['a toJSON that throws', { toJSON: () => { throw new Error('no') } }], // biome-ignore format: one line each
     ['what is nested too deep', deep],
-  ])('refuses %s', (_, payload) => {
+  ])('rejects %s', (_, payload) => {
     const error = refusal({ name: 'x', payload }, '[3]')
     expect(error.field).toMatch(/^\[3\]\.payload/)
     expect(error.message).toMatch(/^\[3\]\.payload.*JSON/s)
-    // On the short way too.
+    // The fast path gives the same error.
     define({ name: 'x' })
     expect(refusal({ name: 'x', payload }, '[3]').message).toBe(error.message)
   })
@@ -326,11 +326,11 @@ test.each<[unknown, string]>([
     { toJSON: () => { throw new Error('no') } }, // biome-ignore format: one line
     'payload cannot be stored, because it is an object that JSON.stringify rejects (no). Expected a JSON value.',
   ],
-])('the refusal of payload %# is a sentence', (payload, message) => {
+])('the error for invalid payload %# gives the path and the cause', (payload, message) => {
   expect(refusal({ name: 'x', payload }).message).toBe(message)
 })
 
-describe('refusals name the field, the value and what is allowed', () => {
+describe('validation errors name the field, the value and the allowed values', () => {
   test.each<[unknown, RegExp | string, RegExp | string, RegExp | string]>([
     [{}, 'name', 'undefined', /name of a handler|1 to 200/],
     [{ name: '' }, 'name', '""', '1 to 200'],
@@ -414,11 +414,11 @@ describe('refusals name the field, the value and what is allowed', () => {
     ['email.send', "like { name: 'email.send', payload: {}, after: '10m' }"],
     ['*/5 * * * *', "like { name: 'the name of a handler', payload: {}, cron: '*/5 * * * *' }"],
     [() => 1, 'one object of task options'],
-  ])('answers %o, the first of several arguments elsewhere', (first, text) => {
+  ])('suggests an options object for the positional argument %o', (first, text) => {
     expect(refusal(first).message).toContain(text)
   })
 
-  test.each([[undefined], [null], [5], ['x'], [[]], [() => 1]])('refuses %o as a task', options => {
+  test.each([[undefined], [null], [5], ['x'], [[]], [() => 1]])('rejects %o as a task', options => {
     expect(refusal(options, '[2]').message).toMatch(/^\[2\] is .*task options/)
     expect(refusal(options).message).toMatch(/task options/)
   })
@@ -436,14 +436,14 @@ describe('refusals name the field, the value and what is allowed', () => {
     expect(error.message).toContain(hint)
   })
 
-  test('tags that are long when escaped are refused here, not by the engine', () => {
+  test('tags that are too long after JSON escaping fail validation', () => {
     const error = refusal({ name: 'x', tags: new Array(20).fill('\u0001'.repeat(100)) })
     expect(error).toMatchObject({ field: 'tags' })
     expect(error.message).toMatch(/8000 bytes/)
     expect(error.message.length).toBeLessThan(300)
   })
 
-  test('an at-most-once task takes no retry, whether its options or its profile made it so', () => {
+  test('an at-most-once task rejects retry, even if the guarantee comes from the profile', () => {
     expect(refusal({ name: 'x', guarantee: 'at-most-once', retry: 3 })).toMatchObject({ field: 'retry' })
     const error = refusal({ name: 'x', retry: { max: 3 } }, '', 'economy')
     expect(error.message).toMatch(/^retry is .*at-most-once/)
@@ -453,7 +453,7 @@ describe('refusals name the field, the value and what is allowed', () => {
   })
 })
 
-test('accepted options can be encoded, and are decoded to the same', () => {
+test('valid options round-trip through encoding', () => {
   const caller = new Uint8Array(8).fill(7)
   const accepted = [
     {
@@ -555,7 +555,7 @@ describe('any input', () => {
     ),
   )
 
-  test('it throws nothing but INVALID, and what it accepts can be encoded', () => {
+  test('is either rejected as INVALID or can be encoded', () => {
     const out = new ByteWriter(1024)
     let accepted = 0
     const check = (options: unknown) => {
@@ -589,7 +589,7 @@ describe('any input', () => {
     expect(accepted).toBeGreaterThan(100)
   })
 
-  test('getters and proxies that throw are refused like any other value', () => {
+  test('throwing getters and proxies cause a CarillonError', () => {
     const angry = (): never => {
       throw new Error('not today')
     }
@@ -609,7 +609,7 @@ function escaped(text: string): string {
   return text.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')
 }
 
-test('options are stored in the order of every earlier version, or a start would replace each task', () => {
+test('options are stored in the order of earlier releases, so an upgrade does not replace tasks', () => {
   const task = {
     ...{ name: 'x', keep: '1d', timeout: '1s', misfire: 'all', retry: 2, startWithin: '1m', label: 'gpu' },
     ...{ tags: ['a'], priority: 1, precision: 'low', guarantee: 'exactly-once' },
@@ -632,7 +632,7 @@ test('options are stored in the order of every earlier version, or a start would
   )
 })
 
-test('a policy is what its own options say, whatever tasks of the name came before', () => {
+test("a task's policy does not depend on earlier tasks with the same name", () => {
   const options = fc.record(
     {
       guarantee: fc.constantFrom('at-least-once', 'at-most-once', 'twice', undefined),
@@ -656,7 +656,7 @@ test('a policy is what its own options say, whatever tasks of the name came befo
   let names = 0
   fc.assert(
     fc.property(options, options, fc.nat(6), profiles, profiles, (first, other, at, before, profile) => {
-      // Mostly it differs in one option, or in none.
+      // The second task differs in at most one option.
       const second = { ...first, ...Object.fromEntries(Object.entries(other).slice(at, at + 1)) }
       outcome({ ...first, name: 'used' }, before)
       expect(outcome({ ...second, name: 'used' }, profile)).toBe(
@@ -667,7 +667,7 @@ test('a policy is what its own options say, whatever tasks of the name came befo
   )
 })
 
-test('an inherited option counts no more after a task that had it as its own', () => {
+test('an inherited option stays ignored after another task sets it as an own property', () => {
   const inherited = Object.assign(Object.create({ guarantee: 'at-most-once' }), { name: 'heir' })
   const before = define(inherited).policyText
   expect(define({ name: 'heir', guarantee: 'at-most-once' }).policyText).not.toBe(before)

@@ -16,7 +16,7 @@ test.each([
   ["'0 9 * * *'", 'Remove the quotes inside the string'],
   ['0 9 * * * # at nine', 'Remove the # comment from the pattern'],
   ['*/90 9-17 * * *', 'step must be 1-60'],
-])('%s is answered with what to write: %s', (pattern, advice) => {
+])('the pattern %s is rejected with the hint: %s', (pattern, advice) => {
   try {
     checkCron(pattern, 'cron')
   } catch (error) {
@@ -34,6 +34,6 @@ test.each([
   ['America/New York', "Did you mean 'America/New_York'?"],
   ['local', 'Intl.DateTimeFormat().resolvedOptions().timeZone'],
   ['UTC+1', 'A fixed offset has no daylight saving rules'],
-])('the zone %j is answered with %s', (tz, hint) => {
+])('the zone %j is rejected with the hint: %s', (tz, hint) => {
   expect(() => checkZone(tz)).toThrow(hint)
 })

@@ -5,7 +5,6 @@ import { parseCron, withShortNames } from '../../../../src/model/task/schedule/c
 import { cpuMsOf } from '../../../support/cpu-time.ts'
 import { nextByStepping } from '../minute-stepper.ts'
 
-/** Monday. */
 const MONDAY = Date.UTC(2024, 0, 1)
 
 /** The first local times from `from` on, without seconds if they are 0. */
@@ -154,12 +153,12 @@ test('finds 29 February on each weekday, from any year, within the bound of its 
   }
 })
 
-test('counts years before 1970 as well', () => {
+test('supports years before 1970', () => {
   expect(times('0 0 29 2 *', 1, Date.UTC(1897, 0))).toEqual(['1904-02-29 00:00'])
   expect(times('30 4 * * 1', 1, Date.UTC(1900, 0, 1))).toEqual(['1900-01-01 04:30'])
 })
 
-test('tells what comes after so much time by a star in its minutes or hours, as cron does', () => {
+test('a wildcard minute or hour makes a pattern follow elapsed time, as in cron', () => {
   for (const pattern of ['0 * * * *', '0 */2 * * *', '* 0-23 * * *', '*/15 2 * * *', '5 */10 1 * * *'])
     expect([pattern, parseCron(pattern).byElapsedTime]).toEqual([pattern, true])
   for (const pattern of ['0 9 * * *', '0-59 0-23 * * *', '*/5 0 1 * * *', '5,*/10 2 * * *', '@daily'])
@@ -173,17 +172,17 @@ test.each([
   ['0 4 * * fridayL', '0 4 * * friL'],
   ['0 4 * april Wednesday#2', '0 4 * apr Wed#2'],
   ['0 4 * * saturday-sunday', '0 4 * * sat-sun'],
-])('reads the names of %s, kept as %s', (pattern, kept) => {
+])('the names in %s are abbreviated to %s', (pattern, kept) => {
   expect(withShortNames(pattern)).toBe(kept)
   expect(times(pattern, 5)).toEqual(times(kept, 5))
 })
 
-test('cuts names, and nothing else', () => {
+test('withShortNames changes only valid long names', () => {
   for (const pattern of ['0 4 * * mon', '@monthly', '*/5 1-3  * * 5L', '0 4 * * mondays', '0 4 L * weds'])
     expect(withShortNames(pattern)).toBe(pattern)
 })
 
-test('gives the same object for the same text', () => {
+test('caches parsed patterns', () => {
   expect(parseCron('1 2 3 4 *')).toBe(parseCron('1 2 3 4 *'))
 })
 
@@ -255,7 +254,7 @@ test.each([
   ['0 0 30,31 feb ?', /never fires/],
   ['0 0 31 4,6,9,11 *', /never fires/],
   ['* * * * * ; rm', /7 fields/],
-])("refuses '%s' with a text that names it", (pattern, text) => {
+])("rejects '%s' with an error that quotes the pattern", (pattern, text) => {
   const error = refusal(pattern)
   expect(error.code).toBe('INVALID')
   expect(error.field).toBe('cron')
@@ -263,17 +262,17 @@ test.each([
   expect(error.message).toMatch(text)
 })
 
-test('refuses what is no text, and a text that is too long', () => {
+test('rejects a non-string or oversized pattern', () => {
   expect(refusal('*'.repeat(257)).message).toMatch(/257 characters.*256/)
   expect(refusal(5 as unknown as string).field).toBe('cron')
   expect(refusal(undefined as unknown as string).field).toBe('cron')
 })
 
-test('refuses a pattern that never fires at once', () => {
+test('quickly rejects a pattern that never fires', () => {
   expect(cpuMsOf(() => [refusal('0 0 31 2 *'), refusal('* * 30 2 */1')])).toBeLessThan(250)
 })
 
-test('reads or refuses any text, and quickly', () => {
+test('parses or rejects any string quickly', () => {
   const word = fc.stringMatching(/^[*?,\-/0-9LW#Hjanmonsu]{0,12}$/)
   const text = fc.oneof(
     fc.string({ maxLength: 300 }),
@@ -301,7 +300,7 @@ test('reads or refuses any text, and quickly', () => {
     }),
     { numRuns: 3000, seed: 7 },
   )
-  // It takes milliseconds; the bound is for patterns that hang, on a busy machine.
+  // Parsing takes milliseconds. The generous limit catches hangs without failing on a busy machine.
   expect(slowest).toBeLessThan(10_000)
 })
 
@@ -340,7 +339,7 @@ test('finds the same time as the minute stepper, for any pattern', () => {
 test.each([
   // In 2026 the 15th of February is a Sunday, the 15th of August a Saturday.
   ['0 9 15W 2,8,9 *', ['02-16', '08-14', '09-15']],
-  // No working day of another month stands in: August begins with a Saturday, and May ends with a Sunday.
+  // W never crosses into another month. August begins on a Saturday, and May ends on a Sunday.
   ['0 9 1W 3,8 *', ['03-02', '08-03']],
   ['0 9 31W 4,5,10 *', ['05-29', '10-30']],
   ['0 9 LW 1,2,3,5 *', ['01-30', '02-27', '03-31', '05-29']],
@@ -348,7 +347,7 @@ test.each([
   ['0 9 L-3W 3 *', ['03-27']],
   ['0 9 L-30 1,2,4 *', ['01-01']],
   ['0 9 1,l-1,lw 2 *', ['02-01', '02-27']],
-])('%s has the days that it has in Quartz', (text, days) => {
+])('%s matches the same days as in Quartz', (text, days) => {
   const found: string[] = []
   const pattern = parseCron(text)
   for (let at = pattern.nextLocal(Date.UTC(2026, 0)); at < Date.UTC(2027, 0); at = pattern.nextLocal(at + 1))
@@ -356,7 +355,7 @@ test.each([
   expect(found).toEqual(days)
 })
 
-test('W is the working day of the month that is nearest, in each month of 28 years', () => {
+test('W matches the nearest weekday within the month, over 28 years', () => {
   for (let month = 0; month < 28 * 12; month++) {
     const length = new Date(Date.UTC(2026, month + 1, 0)).getUTCDate()
     const working = Array.from({ length }, (_, i) => i + 1).filter(

@@ -1,8 +1,9 @@
 /**
- * Seeded patterns on nights when the clocks change, against the main loop of cronie (cron.c) in a few lines: each minute it reads
- * the wall clock, and its distance from cron's own count of minutes decides which of the two kinds of lines run. The only code
- * of src is `occurrences()`. One difference is on purpose: a fixed time that does not exist that night comes at its
- * distance from the hour before, not at once with all others when the clocks have changed.
+ * Compares `occurrences()` with a model of cronie's main loop (cron.c) around daylight saving transitions. Each minute,
+ * cronie compares the wall clock with its own minute counter to decide whether wildcard and fixed-time jobs run.
+ *
+ * One difference is deliberate. Carillon shifts a skipped fixed time by the length of the gap, whereas cronie runs all
+ * skipped jobs right after the transition.
  */
 
 import { expect, test } from 'vitest'
@@ -11,7 +12,7 @@ import { matcher, offsetReader, transitionsOf } from '../minute-stepper.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
-/** A larger change counts for cron as the correction of a wrong clock. */
+/** cronie treats a larger jump as a clock correction. */
 const LARGE_MINUTES = 180
 
 const ZONES = [
@@ -31,7 +32,7 @@ const ZONES = [
 ]
 const PATTERNS_EACH = 40
 
-test.each(ZONES)('comes in %s when cronie would have it', tz => {
+test.each(ZONES)('occurrences match cronie around DST transitions in %s', tz => {
   const offsetAt = offsetReader(tz)
   const nights = transitionsOf(offsetAt, Date.UTC(2023, 0), Date.UTC(2026, 0))
   expect(nights.length).toBeGreaterThan(3)
@@ -52,7 +53,9 @@ test.each(ZONES)('comes in %s when cronie would have it', tz => {
   expect(runs).toBeGreaterThan(nights.length * PATTERNS_EACH)
 })
 
-/** Its runs after `from`, each instant once. `clock`: what the wall clock shows in each minute from there on, in minutes. */
+/**
+ * Returns cronie's distinct run times after `from`. `clock` lists the local time, in minutes, for each elapsed minute.
+ */
 function runsOfCronie(pattern: string, clock: readonly number[], from: number): number[] {
   const matches = matcher(pattern)
   const [minute = '', hour = ''] = pattern.split(' ')
@@ -75,7 +78,7 @@ function runsOfCronie(pattern: string, clock: readonly number[], from: number): 
       const began = virtual
       while (virtual < now) {
         virtual++
-        // All at once in cron.
+        // The real cronie runs all of these immediately.
         const later = virtual === now ? 0 : (virtual - began - 1) * MINUTE_MS
         find(virtual, at + later, { wild: false, fixed: true })
       }

@@ -16,7 +16,7 @@ test.each([
   ['0 2 * * *', AUTO],
   ['*/10 0 2 * * *', AUTO],
   ['@hourly', AUTO],
-])('%s is kept with the policy %j', (cron, dst) => {
+])('%s is stored with the DST policy %j', (cron, dst) => {
   const schedule = defineTask(
     { name: 'x', cron, tz: 'Europe/Paris' },
     { policy: {}, policyText: '', mintId: () => 'a', idOfKey, now: () => 0 },
@@ -24,14 +24,14 @@ test.each([
   expect(schedule.dst).toEqual(dst)
 })
 
-test('an explicit policy is kept, and UTC needs no notice', () => {
+test('an explicit DST policy is preserved, and UTC keeps the auto policy', () => {
   const pattern = '*/15 2 * * *'
   expect(keptDst(pattern, 'Europe/Paris', { gap: 'shift' })).toEqual({ gap: 'shift', overlap: 'both' })
   expect(keptDst(pattern, 'Europe/Paris', { overlap: 'second' })).toEqual({ gap: 'skip', overlap: 'second' })
   expect(keptDst(pattern, 'UTC')).toEqual(AUTO)
 })
 
-test('a task that version 0.1.0 stored comes when it came', () => {
+test('a task stored by version 0.1.0 keeps its DST behaviour', () => {
   const stored = { kind: 'cron', pattern: '*/30 2 * * *', tz: 'Europe/Paris', dst: AUTO } as const
   const night = Date.parse('2026-03-29T00:45:00Z')
   expect(new Date(recurrenceOf(stored, 'a').next(night) ?? 0).toISOString()).toBe('2026-03-29T01:00:00.000Z')

@@ -101,7 +101,7 @@ describe('parseDuration', () => {
     [Object.create(null)],
     [[5]],
     [5n],
-  ])('refuses %o, and says what is allowed', written => {
+  ])('rejects %o and shows the allowed formats', written => {
     const error = refusal(() => parseDuration(written as string, 'retry.base'))
     expect(error.field).toBe('retry.base')
     expect(error.message).toMatch(/^retry\.base is /)
@@ -109,7 +109,7 @@ describe('parseDuration', () => {
   })
 
   test.each(['P1M', 'P1Y', 'P1Y2M', 'P1W2M', '1y', '1 year', '2 years', '3mo', '2 months', '1y6h'])(
-    'refuses %s, a length that depends on the calendar',
+    'rejects %s because its length depends on the calendar',
     written => {
       expect(refusal(() => parseDuration(written, 'every')).message).toBe(
         `every is '${written}'. Months and years have no fixed length. Use days, or a cron pattern for a schedule.`,
@@ -117,17 +117,17 @@ describe('parseDuration', () => {
     },
   )
 
-  test('reads the same text the same, however many others come between', () => {
+  test('stays correct when many distinct strings are parsed repeatedly', () => {
     for (let round = 0; round < 3; round++)
       for (let i = 1; i <= 1500; i++) expect(parseDuration(`${i}s`, 'after')).toBe(i * SECOND)
     for (let i = 0; i < 2; i++) expect(() => parseDuration('soon', 'after')).toThrow(/^after is 'soon'/)
   })
 
-  test('takes any blank', () => {
+  test('accepts any whitespace', () => {
     expect(parseDuration('5\u00a0min\n', 'after')).toBe(5 * MINUTE)
   })
 
-  test('says what is ambiguous', () => {
+  test('explains why a value is ambiguous', () => {
     expect(refusal(() => parseDuration('5M', 'every')).message).toMatch(
       /^every is '5M'\. M may be minutes or months/,
     )
@@ -136,12 +136,12 @@ describe('parseDuration', () => {
     )
   })
 
-  test('shows the value, shortened', () => {
+  test('truncates a long value in the error', () => {
     expect(refusal(() => parseDuration('soon', 'after')).message).toMatch(/^after is 'soon'\. /)
     expect(refusal(() => parseDuration('x'.repeat(10_000), 'after')).message.length).toBeLessThan(300)
   })
 
-  test('reads what is written from whole parts as their sum', () => {
+  test('sums the parts of a compound duration', () => {
     const part = fc.nat(999)
     fc.assert(
       fc.property(part, part, part, part, part, part, (w, d, h, m, s, ms) => {
@@ -152,7 +152,7 @@ describe('parseDuration', () => {
     )
   })
 
-  test('throws nothing but its refusal, whatever it gets', () => {
+  test('throws only INVALID errors for any input', () => {
     fc.assert(
       fc.property(fc.oneof(fc.anything(), fc.stringMatching(/^[P0-9.,wdhmsYMTWDHS -]{0,30}$/)), value => {
         try {

@@ -1,4 +1,4 @@
-/** The load of the next day, against a count of each instant by itself. */
+/** Compares the load forecast for the next day with a count of individual occurrences. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -41,7 +41,7 @@ const pattern = fc
   .constantFrom('0 * * * *', '30 2 * * *', '*/7 1-5 * * *', '*/20 * * * * *')
   .map(text => cron(text))
 
-test('each minute has as many runs as instants', () => {
+test('the forecast for each minute equals its number of occurrences', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.oneof(every, pattern), limits), { maxLength: 8 }), list => {
       const tasks = list.map(([schedule, more], i) => taskOf(`t${i}`, { ...schedule, ...more }))
@@ -59,7 +59,7 @@ test('each minute has as many runs as instants', () => {
   )
 })
 
-test('what is paused does not count, nor what its max leaves no instant for', () => {
+test('the forecast excludes paused tasks and occurrences beyond max or the horizon', () => {
   const forecast = new Forecast(NOW)
   forecast.add(taskOf('a', cron('0 * * * *'), { state: 'paused' }))
   forecast.add(taskOf('b', cron('0 * * * *', { max: 5 }), { occurrences: 3 }))
@@ -67,7 +67,7 @@ test('what is paused does not count, nor what its max leaves no instant for', ()
   expect(forecast.total).toBe(2)
 })
 
-test('a minute with far more than usual is a herd, and like ones are told together', () => {
+test('a minute far above the usual load is a herd, and similar herds are grouped', () => {
   const forecast = new Forecast(NOW)
   for (let i = 0; i < 60; i++) forecast.add(taskOf(`poll.${i}`, cron('0 * * * *'), { name: 'poll' }))
   for (let i = 0; i < 500; i++) forecast.add(taskOf(`digest.${i}`, cron('0 7 * * *'), { name: 'digest' }))
@@ -78,7 +78,7 @@ test('a minute with far more than usual is a herd, and like ones are told togeth
   expect(spreadFor(hours!, forecast.usual)).toBe(10 * MINUTE)
 })
 
-test('a herd has the tasks that begin in its minute and are not spread yet', () => {
+test('a herd contains the recurring tasks without jitter that start in its minute', () => {
   const minute = Date.UTC(2026, 9, 25, 6)
   expect(isInHerd(taskOf('a', cron('0 7 * * *')), minute)).toBe(true)
   expect(isInHerd(taskOf('a', cron('1 7 * * *')), minute)).toBe(false)

@@ -15,7 +15,7 @@ function refusal(value: unknown, context?: InstantContext): string {
   throw new Error('it was accepted')
 }
 
-describe('the output of other programs has one meaning', () => {
+describe('parses the timestamp formats of other programs', () => {
   test.each<[string, string]>([
     ['RFC 3339', '2030-01-31T09:00:00Z'],
     ['in small letters', '2030-01-31t09:00:00z'],
@@ -49,7 +49,7 @@ test.each<[string, number]>([
   ['2030-01-31 10:00:00', NINE],
   ['2030-01-31', Date.UTC(2030, 0, 30, 23)],
   ['31 Jan 2030 10:00', NINE],
-])('%s is read in the zone that is given, and refused without one', (text, at) => {
+])('%s is parsed in the given zone, and rejected without one', (text, at) => {
   expect(isLocalTime(text)).toBe(true)
   expect(readInstant(text, 'at', { tz: 'Europe/Paris' })).toBe(at)
   expect(refusal(text)).toMatch(/A date or a local time needs tz/)
@@ -72,7 +72,7 @@ test.each([
   'Wed, 31 Jan 2030 09:00:00 GMT',
   '2030-01-31T09:00:00Z2030-01-31T09:00:00Z',
   'x'.repeat(1_000_000),
-])('%.40s is refused, and quickly', text => {
+])('%.40s is rejected quickly', text => {
   const refuse = (): void =>
     expect(refusal(text, { tz: 'UTC' })).toMatch(
       /^at is .{2,110}\. Expected a Date, epoch milliseconds, or ISO/,
@@ -80,13 +80,13 @@ test.each([
   expect(cpuMsOf(refuse)).toBeLessThan(500)
 })
 
-test('an offset that the zone beside it does not have then is refused', () => {
+test('an offset that contradicts the named zone is rejected', () => {
   expect(refusal('2030-01-31T10:00:00+02:00[Europe/Paris]')).toMatch(
     /Expected the UTC offset that Europe\/Paris has/,
   )
 })
 
-describe('a number in another unit is refused with the right one', () => {
+describe('a timestamp in the wrong unit is rejected with the value in milliseconds', () => {
   test.each<[unknown, RegExp]>([
     [
       1798102800,
@@ -104,11 +104,11 @@ describe('a number in another unit is refused with the right one', () => {
     expect(refusal(value, { now: NINE, tz: 'UTC' })).toMatch(message)
   })
 
-  test('a clock of another age takes it as it is', () => {
+  test('unless the clock itself is near 1970', () => {
     expect(readInstant(1_798_102_800, 'at', { now: 5000 })).toBe(1_798_102_800)
   })
 
-  test('the phase of an interval is no instant of ours', () => {
+  test('unless it is an anchor smaller than the interval', () => {
     const week = 7 * 86_400_000
     const monday = 4 * 86_400_000 + 9 * 3_600_000
     expect(readInstant(monday, 'anchor', { phaseOfMs: week })).toBe(monday)
@@ -123,9 +123,9 @@ describe('a number in another unit is refused with the right one', () => {
   })
 })
 
-test('an instant is whole milliseconds, the nearest', () => {
+test('timestamps are reduced to whole milliseconds', () => {
   expect(readInstant(NINE + 0.4, 'at')).toBe(NINE)
-  // 1893486000.123 * 1000, as a double has it.
+  // Multiplying fractional seconds by 1000 can cause this rounding error.
   expect(readInstant(NINE + 122.9998, 'at')).toBe(NINE + 123)
   expect(readInstant('2030-01-31T09:00:00.123999Z', 'at')).toBe(NINE + 123)
 })
@@ -142,6 +142,6 @@ test.each<[unknown, string]>([
   [{}, 'at is {}. Expected'],
   [[], 'at is []. Expected'],
   [5n, 'at is 5n. Expected'],
-])('refuses %o', (value, text) => {
+])('rejects %o', (value, text) => {
   expect(refusal(value)).toContain(text)
 })

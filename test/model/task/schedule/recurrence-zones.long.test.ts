@@ -1,8 +1,7 @@
 /**
- * Zones, every change of their offset from 1970 to 2037, the hours around each: recurrence against the minute
- * stepper. Each eighth zone of the list is looked at here, all by `npm run soak -- zones`. Zones with the same rules are
- * looked at once; of zones that share a change (most of Europe) the walk through it is made once, and each is held
- * against it.
+ * Compares recurrence with the brute-force minute stepper around every offset transition from 1970 to 2037. This suite
+ * checks every eighth zone, and `npm run soak -- zones` checks all. Zones with identical rules are checked once. Zones
+ * that share a transition share its brute-force result.
  */
 
 import { expect, test } from 'vitest'
@@ -22,9 +21,9 @@ import {
 const HOUR_MS = 3_600_000
 const FROM = 0
 const TO = Date.UTC(2038, 0)
-/** Cases for each change, of the 13 patterns by 12 policies; neighbours get others, all come up. */
+/** Cases per transition. Successive transitions rotate through all 13 patterns and 12 policies. */
 const CASES = 2
-/** One of so many zones of the list. */
+/** Only every Nth zone is tested. */
 const EACH = process.env.CARILLON_TEST_ZONES === 'all' ? 1 : 8
 
 const gaps = ['auto', 'skip', 'shift'] as const
@@ -36,18 +35,18 @@ interface Zone {
   readonly transitions: readonly Transition[]
 }
 
-/** Half an hour of summer time; a day left out; offsets of seconds; Ramadan; a change each few years. */
+/** Unusual zones, including half-hour DST, a skipped day, offsets with seconds and Ramadan transitions. */
 const ODD = ['Australia/Lord_Howe', 'Pacific/Apia', 'Africa/Monrovia', 'Africa/Casablanca', 'Europe/Dublin']
 
 let known: readonly Zone[] | undefined
 
-test('the table of each zone has every change of its offset', () => {
+test("each zone's table contains all of its offset transitions", () => {
   const zones = distinctZones()
   expect(zones.length).toBeGreaterThan(200 / EACH)
   for (const { tz, transitions } of zones) expect([tz, tableOf(tz)]).toEqual([tz, transitions])
 })
 
-test('fires as the minute stepper says around each change of each zone', () => {
+test('occurrences match brute force around every transition of every zone', () => {
   const zones = distinctZones()
   const shared = new Map<string, Zone[]>()
   for (const zone of zones) {
@@ -95,7 +94,7 @@ test('fires as the minute stepper says around each change of each zone', () => {
   expect(fired).toBeGreaterThan(compared)
 })
 
-test('fires as the minute stepper says to the second, in zones of every kind', () => {
+test('patterns with seconds match brute force around transitions', () => {
   const nights: [string, string][] = [
     ['Europe/Berlin', '2024-03-31T01:00Z'],
     ['America/New_York', '2024-11-03T06:00Z'],
@@ -125,7 +124,7 @@ test('fires as the minute stepper says to the second, in zones of every kind', (
   }
 })
 
-test('fires as the minute stepper says beyond 2037', () => {
+test('occurrences match brute force after 2037', () => {
   for (const tz of ['Europe/Berlin', 'America/New_York', 'Australia/Lord_Howe', 'America/Santiago']) {
     const offsetAt = offsetReader(tz)
     const changes = transitionsOf(offsetAt, Date.UTC(2070, 0), Date.UTC(2074, 0))

@@ -31,7 +31,7 @@ function thrown(action: () => unknown): CarillonError {
   throw new Error('nothing was thrown')
 }
 
-/** The night of a DST change: what a pattern does under each policy. */
+/** How a pattern behaves at a DST transition under each policy. */
 test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[]]>([
   [
     'a daily time in the gap is an hour later',
@@ -66,7 +66,7 @@ test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[
     ['2024-03-30T23:00Z', '2024-03-31T02:00Z'],
   ],
   [
-    'what comes each quarter of an hour is not made up for',
+    'a wildcard-minute pattern skips the gap',
     'Europe/Paris',
     '*/15 2 * * *',
     '2026-03-28T12:00Z',
@@ -74,7 +74,7 @@ test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[
     ['2026-03-30T00:00Z', '2026-03-30T00:15Z'],
   ],
   [
-    'and keeps its pace through the overlap',
+    'a wildcard-minute pattern keeps its pace through the overlap',
     'Australia/Melbourne',
     '*/30 1-4 * * *',
     '2024-04-06T14:45Z',
@@ -106,7 +106,7 @@ test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[
     ['2024-10-27T00:30Z', '2024-10-28T01:30Z'],
   ],
   [
-    'or at the second',
+    'a repeated time fires at the second with overlap: second',
     'Europe/Berlin',
     '30 2 * * *',
     '2024-10-26T12:00Z',
@@ -114,7 +114,7 @@ test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[
     ['2024-10-27T01:30Z', '2024-10-28T01:30Z'],
   ],
   [
-    'or at both',
+    'a repeated time fires twice with overlap: both',
     'Europe/Berlin',
     '30 2 * * *',
     '2024-10-26T12:00Z',
@@ -241,11 +241,11 @@ test.each<[string, string, string, string, Partial<CronSchedule['dst']>, string[
     {},
     ['2024-03-31T01:59:59Z', '2024-04-01T00:59:59Z'],
   ],
-])('%s', (_what, tz, cron, from, dst, expected) => {
+])('DST: %s', (_what, tz, cron, from, dst, expected) => {
   expect(list({ cron, tz, dst }, from, expected.length)).toEqual(expected)
 })
 
-test('midnight that does not exist fires at one', () => {
+test('a skipped midnight fires at 01:00', () => {
   // Sao Paulo changed at midnight.
   expect(list({ cron: '@daily', tz: 'America/Sao_Paulo' }, '2018-11-03T12:00Z', 2)).toEqual([
     '2018-11-04T03:00Z',
@@ -253,7 +253,7 @@ test('midnight that does not exist fires at one', () => {
   ])
 })
 
-test('is strictly after the instant asked from, and in order, from anywhere', () => {
+test('occurrences increase strictly from any start time', () => {
   const patterns = ['*/7 * * * *', '30 2 * * *', '0,15 1-3 * * *', '*/50 */5 * * * *']
   fc.assert(
     fc.property(
@@ -265,7 +265,7 @@ test('is strictly after the instant asked from, and in order, from anywhere', ()
       (cron, tz, gap, overlap, from) => {
         const found = occurrences({ cron, tz, dst: { gap, overlap } }, { from, count: 20 })
         for (const [i, at] of found.entries()) expect(at).toBeGreaterThan(found[i - 1] ?? from)
-        // Asked again from the middle, or from between two, the rest is the same.
+        // Starting at or between occurrences gives the same remaining sequence.
         const middle = found[9] ?? 0
         expect(occurrences({ cron, tz, dst: { gap, overlap } }, { from: middle, count: 10 })).toEqual(
           found.slice(10),
@@ -351,7 +351,7 @@ test('every after completion counts from the end of the run, not before start an
   expect(next(8001)).toBeUndefined()
 })
 
-test('jitter delays each occurrence of a task by the same, and tasks by different spans', () => {
+test('jitter delays every occurrence of a task by the same amount', () => {
   const cron: CronSchedule = {
     kind: 'cron',
     pattern: '*/10 * * * *',
@@ -384,7 +384,7 @@ test('jitter delays each occurrence of a task by the same, and tasks by differen
   ])
 })
 
-test('jitter spreads like ids evenly', () => {
+test('jitter spreads similar IDs evenly', () => {
   const tenths = new Array(10).fill(0)
   for (let i = 0; i < 10_000; i++) {
     const jitter = stableJitter(`report-${i}`, 60_000)
@@ -394,7 +394,7 @@ test('jitter spreads like ids evenly', () => {
   for (const count of tenths) expect(Math.abs(count - 1000)).toBeLessThan(150)
   expect(stableJitter('a', 0)).toBe(0)
   expect(stableJitter('x', 1)).toBe(0)
-  // Part of what is stored: a new version must not move the runs of old tasks.
+  // This value must never change, or an upgrade would move the runs of stored tasks.
   expect(stableJitter('report', 60_000)).toBe(28975)
 })
 
@@ -402,10 +402,10 @@ test.each<[string, unknown, unknown, string]>([
   ['a count of 0', { cron: '* * * * *' }, { from: 0, count: 0 }, 'count'],
   ['a count too high', { cron: '* * * * *' }, { from: 0, count: 10_001 }, 'count'],
   ['a count that is no whole number', { cron: '* * * * *' }, { from: 0, count: 1.5 }, 'count'],
-  ['no instant to look from', { cron: '* * * * *' }, { from: Number.NaN, count: 1 }, 'from'],
-  ['a date that is none', { cron: '* * * * *' }, { from: new Date('x'), count: 1 }, 'from'],
-  ['an option that is none', { cron: '* * * * *' }, { from: 0, count: 1, tz: 'UTC' }, 'tz'],
-  ['an option of a schedule that is none', { cron: '* * * * *', zone: 'UTC' }, { from: 0, count: 1 }, 'zone'],
+  ['a NaN start time', { cron: '* * * * *' }, { from: Number.NaN, count: 1 }, 'from'],
+  ['an invalid date', { cron: '* * * * *' }, { from: new Date('x'), count: 1 }, 'from'],
+  ['an unknown option', { cron: '* * * * *' }, { from: 0, count: 1, tz: 'UTC' }, 'tz'],
+  ['an unknown schedule option', { cron: '* * * * *', zone: 'UTC' }, { from: 0, count: 1 }, 'zone'],
   ['a zone that has no effect', { every: '1d', tz: 'Europe/Paris' }, { from: 0, count: 1 }, 'tz'],
   ['Unix seconds', { cron: '* * * * *' }, { from: 1_798_102_800, count: 1 }, 'from'],
   ['a DST policy that is a text', { cron: '* * * * *', dst: 'skip' }, { from: 0, count: 1 }, 'dst'],
@@ -426,26 +426,26 @@ test.each<[string, unknown, unknown, string]>([
   ],
   ['a max of 0', { cron: '* * * * *', max: 0 }, { from: 0, count: 1 }, 'max'],
   [
-    'a start that is none',
+    'an invalid start',
     { cron: '* * * * *', start: Number.POSITIVE_INFINITY },
     { from: 0, count: 1 },
     'start',
   ],
   ['an interval of 0', { every: 0 }, { from: 0, count: 1 }, 'every'],
-  ['an interval that is none', { every: 'soon' }, { from: 0, count: 1 }, 'every'],
+  ['an invalid interval', { every: 'soon' }, { from: 0, count: 1 }, 'every'],
   ['a month as an interval', { every: 'P1M' }, { from: 0, count: 1 }, 'every'],
-  ['what fires once', { after: '5m' }, { from: 0, count: 1 }, 'every'],
+  ['a one-shot schedule', { after: '5m' }, { from: 0, count: 1 }, 'every'],
   ['no schedule', undefined, { from: 0, count: 1 }, 'schedule'],
-])('refuses %s, naming the field', (_what, spec, options, field) => {
+])('rejects %s and names the field', (_what, spec, options, field) => {
   const error = thrown(() => occurrences(spec as OccurrenceSpec, options as { from: number; count: number }))
   expect([error.code, error.field]).toEqual(['INVALID', field])
 })
 
-test('ends with the year 9999', () => {
+test('occurrences end with the year 9999', () => {
   expect(list({ cron: '0 0 31 12 *', tz: 'Europe/Berlin' }, '9998-01-01T00:00Z', 5)).toHaveLength(2)
 })
 
-test('a zone is a name that says its rules', () => {
+test('checkZone accepts IANA names and gives hints for other values', () => {
   for (const tz of ['UTC', 'Europe/Berlin', 'America/Argentina/Ushuaia', 'Etc/GMT+5', 'EST', 'Asia/Calcutta'])
     checkZone(tz)
   const refused = (tz: unknown) => thrown(() => checkZone(tz as string)).message
@@ -471,11 +471,11 @@ test.each<[string, string, [number, number, number, number, number], string]>([
   ['an offset with seconds', 'Africa/Monrovia', [1970, 1, 1, 0, 0], '1970-01-01T00:44:30Z'],
   ['a local mean time', 'Europe/Berlin', [1880, 1, 1, 0, 0], '1879-12-31T23:06:32Z'],
   ['a time far ahead', 'Europe/Berlin', [2190, 7, 1, 0, 0], '2190-06-30T22:00Z'],
-])('finds the instant of %s', (_what, tz, [year, month, day, hour, minute], expected) => {
+])('converts %s to UTC', (_what, tz, [year, month, day, hour, minute], expected) => {
   expect(short(instantOfLocal(tz, year, month, day, hour, minute, 0, 0))).toBe(expected)
 })
 
-test('the fields of an instant lead back to it', () => {
+test('a timestamp round-trips through its local date and time', () => {
   fc.assert(
     fc.property(
       fc.constantFrom('Europe/Berlin', 'Pacific/Apia', 'America/St_Johns', 'UTC', 'Australia/Lord_Howe'),
@@ -484,7 +484,7 @@ test('the fields of an instant lead back to it', () => {
         const { year, month, day, hour, minute, second, ms, weekday } = localFields(tz, at)
         const local = Date.UTC(year, month - 1, day, hour, minute, second, ms)
         expect(new Date(local).getUTCDay()).toBe(weekday)
-        // In the second pass of an overlap the same reading means the first.
+        // A repeated local time resolves to its first occurrence.
         const back = instantOfLocal(tz, year, month, day, hour, minute, second, ms)
         expect([at, at - 3_600_000, at - 1_800_000, at - 86_400_000]).toContain(back)
       },

@@ -1,6 +1,6 @@
 /**
- * Single rules of the Raft paper (sections 5.3 and 5.4), and courses of events in which other libraries have gone wrong: one member at a
- * time, which is handed its messages.
+ * Tests individual rules of the Raft paper (sections 5.3 and 5.4), and scenarios that caused bugs in other libraries.
+ * Most tests feed messages directly to one member.
  */
 
 import { describe, expect, test } from 'vitest'
@@ -31,7 +31,7 @@ function memberA({ terms = [], term = Math.max(0, ...terms), commit = 0, voters 
   return new Raft('a', known, OPTIONS, new SeededRandom(1))
 }
 
-/** All that it says once its disk has everything. */
+/** Syncs every pending output and returns the outgoing messages. */
 function saidBy(raft: Raft): Array<{ to: string; message: RaftMessage }> {
   const said: Array<{ to: string; message: RaftMessage }> = []
   for (let output = raft.take(); output !== undefined; output = raft.take()) {
@@ -43,7 +43,7 @@ function saidBy(raft: Raft): Array<{ to: string; message: RaftMessage }> {
 
 const termsOf = (raft: Raft): number[] => raft.log.entries.map(({ term }) => term)
 
-/** The member leads in the next term: all others vote for it. */
+/** Elects the member as leader of the next term. */
 function leads(raft: Raft): void {
   const others = raft.log.voters.voters.filter(id => id !== 'a')
   raft.gone(undefined)
@@ -81,7 +81,7 @@ describe('a vote', () => {
     { own: [1, 1], lastTerm: 2, last: 1, granted: true },
     { own: [2], lastTerm: 1, last: 5, granted: false },
     { own: [1, 2], lastTerm: 2, last: 2, granted: true },
-  ])('of a log of terms $own for one that ends with $lastTerm at $last: $granted', each => {
+  ])('from log terms $own for a candidate with term $lastTerm at index $last is granted: $granted', each => {
     for (const trial of [true, false]) {
       const raft = memberA({ terms: each.own })
       raft.receive('b', {
@@ -93,12 +93,12 @@ describe('a vote', () => {
         lastTerm: each.lastTerm,
       })
       expect(saidBy(raft)).toMatchObject([{ to: 'b', message: { type: 'vote', granted: each.granted } }])
-      // A trial binds nobody.
+      // A pre-vote does not change the term.
       expect(raft.term).toBe(trial ? Math.max(...each.own) : 3)
     }
   })
 
-  test('is given once in a term, and again to the same one', () => {
+  test('goes to only one candidate per term, which may ask again', () => {
     const raft = memberA()
     const ask = { type: 'ask', term: 1, trial: false, handed: false, last: 0, lastTerm: 0 } as const
     const votes = ['b', 'c', 'b'].flatMap(from => {
@@ -115,7 +115,7 @@ describe('a follower', () => {
     { what: 'one that is not yet', index: 2, before: 2, ok: true },
     { what: 'one of another term', index: 2, before: 1, ok: false },
     { what: 'one that it lacks', index: 3, before: 3, ok: false },
-  ])('that is sent what follows $what: $ok', ({ index, before, ok }) => {
+  ])('accepts an append after $what: $ok', ({ index, before, ok }) => {
     const raft = memberA({ terms: [1, 2], commit: 1, term: 3 })
     raft.receive('b', append(3, index, before, []))
     expect(saidBy(raft)).toMatchObject([{ to: 'b', message: { type: 'ack', ok, index } }])
@@ -124,22 +124,25 @@ describe('a follower', () => {
   test.each([
     { index: 2, before: 2, sent: [3], left: [1, 2, 3] },
     { index: 1, before: 1, sent: [3, 4], left: [1, 3, 4] },
-    // An old message, which has less than is there, takes nothing away.
+    // A stale append must not truncate matching entries.
     { index: 0, before: 0, sent: [1], left: [1, 2] },
     { index: 0, before: 0, sent: [3], left: [3] },
-  ])('with the terms 1 and 2, sent $sent after $index, has $left', ({ index, before, sent, left }) => {
-    const raft = memberA({ terms: [1, 2], term: 4 })
-    raft.receive('b', append(4, index, before, entriesOf(...sent)))
-    expect(termsOf(raft)).toEqual(left)
-  })
+  ])(
+    'with log terms 1, 2 that receives $sent after index $index ends with $left',
+    ({ index, before, sent, left }) => {
+      const raft = memberA({ terms: [1, 2], term: 4 })
+      raft.receive('b', append(4, index, before, entriesOf(...sent)))
+      expect(termsOf(raft)).toEqual(left)
+    },
+  )
 
-  test('commits no further than what the message shows to be the same', () => {
+  test('commits only up to the last index known to match the leader', () => {
     const raft = memberA({ terms: [1, 1, 1], term: 2 })
     raft.receive('b', append(2, 1, 1, [], 3))
     expect(raft.commit).toBe(1)
   })
 
-  test('confirms an entry by the write of that entry, not by one before it that was replaced', () => {
+  test("waits for an entry's own disk sync, not that of an overwritten entry", () => {
     const raft = memberA()
     const writing: RaftOutput[] = []
     const turn = (): void => {
@@ -165,17 +168,17 @@ describe('a follower', () => {
   })
 })
 
-describe('a snapshot takes the place of the log', () => {
+describe('a snapshot replaces the log', () => {
   const base = { index: 2, term: 1, voters: THREE }
 
-  test('also if the term ended while it was written', () => {
+  test('even if the term changed while the snapshot was written', () => {
     const raft = memberA({ terms: [1] })
     raft.receive('b', { type: 'newer', term: 2 })
     raft.restore('b', 1, base)
     expect([raft.term, raft.commit, raft.log.base.index]).toEqual([2, 2, 2])
   })
 
-  test('and what lies behind it is written again, also if more was committed meanwhile', () => {
+  test('and later entries are rewritten, even if they were committed meanwhile', () => {
     const raft = memberA({ terms: [1, 1, 1] })
     raft.receive('b', append(1, 3, 1, [], 3))
     raft.restore('b', 1, base)
@@ -193,7 +196,7 @@ describe('a leader', () => {
     { size: 3, acks: 1, isCommitted: true },
     { size: 5, acks: 1, isCommitted: false },
     { size: 5, acks: 2, isCommitted: true },
-  ])('of $size with $acks confirmations has committed: $isCommitted', ({ size, acks, isCommitted }) => {
+  ])('of $size voters with $acks acks commits: $isCommitted', ({ size, acks, isCommitted }) => {
     const voters = ['a', 'b', 'c', 'd', 'e'].slice(0, size)
     const raft = memberA({ voters: { voters, learners: [] } })
     leads(raft)
@@ -204,7 +207,7 @@ describe('a leader', () => {
     expect(raft.commit >= index).toBe(isCommitted)
   })
 
-  test('commits what earlier leaders left with the first entry of its own term, never before', () => {
+  test('commits entries of earlier terms only with an entry of its own term', () => {
     const raft = memberA({ terms: [1, 2] })
     leads(raft)
     const commits = [1, 2, 3].map(index => {
@@ -223,7 +226,7 @@ describe('a leader', () => {
     ['has more, of a later term', [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 7, 7]],
     ['has others, and lacks some', [1, 1, 1, 4, 4, 4, 4]],
     ['has others of old terms', [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3]],
-  ])('brings a log in line that %s', (_, terms) => {
+  ])('repairs a follower log that %s', (_, terms) => {
     const world = new World(1, THREE)
     const keeps = (id: string, list: readonly number[]): void => {
       const member = world.of(id)
@@ -232,7 +235,7 @@ describe('a leader', () => {
     }
     keeps('a', [1, 1, 1, 4, 4, 5, 5, 6, 6, 6])
     keeps('b', terms)
-    // It may have the longer log: the other two decide without it.
+    // b may have the longest log, so exclude it from the election.
     for (const to of ['a', 'c']) world.cuts.add(`b>${to}`)
     world.settle(8000)
     expect(world.leader?.id).toBe('a')
@@ -243,7 +246,7 @@ describe('a leader', () => {
     expect(termsOf(world.of('b').raft)).toEqual(termsOf(world.of('a').raft))
   })
 
-  test('of two leads no longer once the other is gone, and again when it is back', () => {
+  test('of two voters steps down when the other crashes, and the group recovers when it returns', () => {
     const world = new World(1, { voters: ['a', 'b'], learners: [] })
     world.settle(5000)
     const other = world.up.find(({ id }) => id !== world.leader?.id)
@@ -256,7 +259,7 @@ describe('a leader', () => {
     expect(world.leader).toBeDefined()
   })
 
-  test('hands over to one that lacks entries once it has them, and takes none meanwhile', () => {
+  test('catches up the target before a leadership transfer, and rejects proposals meanwhile', () => {
     const world = new World(1, THREE)
     world.settle(5000)
     const { leader } = world
@@ -273,7 +276,7 @@ describe('a leader', () => {
     expect(world.of(heir).raft.commit).toBeGreaterThan(3)
   })
 
-  test('goes on if the one that it hands over to does not take it', () => {
+  test('accepts proposals again if a leadership transfer fails', () => {
     const world = new World(1, THREE)
     world.settle(5000)
     const { leader } = world
@@ -285,7 +288,7 @@ describe('a leader', () => {
     expect(leader.raft.propose(Buffer.from('x'))).toBeDefined()
   })
 
-  test('sends again what was lost, after its next sign', () => {
+  test('resends lost entries after the next heartbeat', () => {
     const world = new World(1, THREE)
     world.settle(5000)
     const first = world.leader?.id as string

@@ -1,4 +1,4 @@
-/** The rules of Raft: in random worlds, and in the histories that its literature warns of. */
+/** Tests Raft under random faults and in known problem scenarios from the literature. */
 
 import { describe, expect, test } from 'vitest'
 import type { Voters } from '../../../../src/protocols/consensus/raft/messages.ts'
@@ -8,7 +8,7 @@ const THREE: Voters = { voters: ['a', 'b', 'c'], learners: [] }
 const ONE: Voters = { voters: ['a'], learners: ['b', 'c'] }
 
 describe('a group', () => {
-  test('finds a leader, commits what it is given, and finds another when that one is gone', () => {
+  test('elects a leader, commits proposals and replaces a crashed leader', () => {
     const world = new World(1, THREE)
     world.settle(5000)
     const first = world.leader
@@ -24,7 +24,7 @@ describe('a group', () => {
     expect(world.committed.size).toBe(13)
   })
 
-  test('of one voter leads itself', () => {
+  test('with one voter elects that voter', () => {
     const world = new World(1, { voters: ['a'], learners: ['b'] })
     world.settle(3000)
     world.propose()
@@ -33,7 +33,7 @@ describe('a group', () => {
     expect(world.of('b').raft.commit).toBe(2)
   })
 
-  test('campaigns as soon as the next sign fails to come of a leader that is said to be gone', () => {
+  test('starts an election after one missed heartbeat if the leader is reported dead', () => {
     const world = new World(3, THREE)
     world.settle(5000)
     const first = world.leader?.id as string
@@ -44,7 +44,7 @@ describe('a group', () => {
   })
 })
 
-describe('a group at rest', () => {
+describe('an idle group', () => {
   const atRest = (seed = 1): { world: World; first: string; others: string[] } => {
     const world = new World(seed, THREE)
     world.settle(5000)
@@ -53,12 +53,12 @@ describe('a group at rest', () => {
     return { world, first, others: ['a', 'b', 'c'].filter(id => id !== first) }
   }
 
-  test('says little, keeps its leader for hours, and goes on at once', () => {
+  test('sends few messages, keeps its leader for an hour and resumes immediately', () => {
     const { world, first } = atRest()
     const { term } = world.of(first).raft
     const before = world.delivered
     world.idle(3600_000)
-    // A sign of the leader to each other member in `restMs`, and its answer.
+    // Each follower gets one heartbeat per `restMs` and responds to it.
     expect(world.delivered - before).toBeLessThanOrEqual((3600 / 20) * 4)
     expect(world.of(first).raft.term).toBe(term)
     world.propose()
@@ -67,7 +67,7 @@ describe('a group at rest', () => {
     expect(world.up.every(({ raft }) => raft.isAtRest)).toBe(false)
   })
 
-  test('misses a leader that was lost unseen as soon as somebody needs it', () => {
+  test('replaces a silently crashed leader once the group is needed', () => {
     const { world, first } = atRest()
     world.crash(world.of(first))
     world.idle(10_000)
@@ -76,7 +76,7 @@ describe('a group at rest', () => {
     expect(world.leader).toBeDefined()
   })
 
-  test('goes on with a leader that has started again, at its first question', () => {
+  test('re-elects a restarted leader without waiting for a timeout', () => {
     const { world, first } = atRest(2)
     const member = world.of(first)
     world.crash(member)
@@ -87,7 +87,7 @@ describe('a group at rest', () => {
     expect(world.leader?.id).toBe(first)
   })
 
-  test('has a member that was away catch up, without a new leader', () => {
+  test('catches up a restarted member without changing the leader', () => {
     const { world, first, others } = atRest()
     const away = world.of(others[0] as string)
     world.crash(away)
@@ -112,7 +112,7 @@ describe('a leader', () => {
     return { world, first, others: ['a', 'b', 'c'].filter(id => id !== first) }
   }
 
-  test('that hears nobody, though others hear it, steps down, and another leads (one-way loss)', () => {
+  test('that can send but not receive is replaced', () => {
     const { world, first, others } = led()
     for (const id of others) world.cuts.add(`${id}>${first}`)
     world.settle(6000)
@@ -120,7 +120,7 @@ describe('a leader', () => {
     expect(world.leader).toBeDefined()
   })
 
-  test('hands over without a pause', () => {
+  test('transfers leadership without an election timeout', () => {
     const { world, others } = led()
     const [heir = ''] = others
     world.leader?.raft.handOver(heir)
@@ -138,7 +138,7 @@ describe('a leader', () => {
     expect(raft.read()).toBeUndefined()
   })
 
-  test('is not disturbed by a voter that was removed, nor by one that comes back', () => {
+  test('is not disrupted by a removed voter', () => {
     const { world, first, others } = led()
     const [gone = '', left = ''] = others
     const { raft } = world.of(first)
@@ -151,7 +151,7 @@ describe('a leader', () => {
     expect(raft.term).toBe(term)
   })
 
-  test('changes one voter at a time, after an entry of its own term, and never itself', () => {
+  test('changes one voter at a time and never removes itself', () => {
     const { world, first, others } = led()
     const { raft } = world.of(first)
     expect(raft.changeVoters({ voters: others, learners: [] })).toMatch(/transfer leadership/)
@@ -161,7 +161,7 @@ describe('a leader', () => {
   })
 })
 
-test('one voter becomes three in one go, and the first may be lost then', () => {
+test('a group grows from one voter to three in one change and survives the loss of the first', () => {
   const world = new World(2, { voters: ['a'], learners: ['b', 'c'] })
   world.settle(3000)
   world.propose()
@@ -173,7 +173,7 @@ test('one voter becomes three in one go, and the first may be lost then', () => 
   expect(world.leader).toBeDefined()
 })
 
-test('a sole voter that crashes before it has written the new voters leads on, and nobody else does', () => {
+test('a sole voter that crashes before persisting new voters remains the only possible leader', () => {
   const world = new World(2, ONE)
   world.settle(3000)
   world.propose()
@@ -192,7 +192,7 @@ test('a sole voter that crashes before it has written the new voters leads on, a
   expect(world.leader?.id).toBe('a')
 })
 
-test('a learner that does not know yet that it votes gives its vote where it is needed', () => {
+test('a learner votes even before it learns of its promotion', () => {
   const world = new World(4, { voters: ['a', 'b'], learners: ['c'] }, [])
   world.settle(5000)
   const first = world.leader?.id as string
@@ -205,7 +205,7 @@ test('a learner that does not know yet that it votes gives its vote where it is 
   expect(world.leader?.id).toBe(other)
 })
 
-test('a member that was away with a higher term does not ignore its leader for ever', () => {
+test('a member that returns with a higher term rejoins the group', () => {
   const world = new World(5, THREE)
   world.settle(5000)
   const first = world.leader?.id as string
@@ -222,8 +222,8 @@ test('a member that was away with a higher term does not ignore its leader for e
   expect(member.raft.commit).toBe(world.leader?.raft.commit)
 })
 
-/** Figure 8 of the paper: an entry of an older term that most have is not committed by that alone. */
-test('only entries of the own term are committed by counting', () => {
+/** Figure 8 of the paper: replication to a majority does not by itself commit an entry of an older term. */
+test('a leader commits only entries of its own term by counting replicas', () => {
   for (let seed = 1; seed <= 300; seed++) explore(seed, { crashes: 0.25, moves: 0, loss: 0.3 })
 })
 
@@ -231,11 +231,11 @@ interface Mood {
   readonly crashes: number
   readonly moves: number
   readonly loss: number
-  /** Voters at the start, and learners; three. */
+  /** The initial voters and learners. The default is three voters. */
   readonly first?: Voters
 }
 
-/** A random history; then all heals, and the group has to go on, with one log. */
+/** Runs random events and faults, then removes the faults and checks that the group commits again. */
 function explore(seed: number, mood: Mood, mistake?: World['mistake']): World {
   const { crashes, moves, loss, first = THREE } = mood
   const all = ['a', 'b', 'c', 'd', 'e']
@@ -271,7 +271,7 @@ function explore(seed: number, mood: Mood, mistake?: World['mistake']): World {
       if (next.length >= 2)
         leader?.raft.changeVoters({ voters: next, learners: learners.filter(each => each !== id) })
       if (leader !== undefined) world.turn(leader)
-      // Before its own disk has it; the others go on.
+      // Crash the leader before it persists the change.
       if (leader !== undefined && chance(crashes / 2)) {
         world.crash(leader)
         world.settle(world.random.float() * 3000)
@@ -293,7 +293,7 @@ test.each<[string, Mood]>([
   ['changes of voters', { crashes: 0.2, moves: 0.9, loss: 0.1 }],
   ['both, over a bad network', { crashes: 0.4, moves: 0.6, loss: 0.5 }],
   ['one voter that becomes three', { crashes: 0.6, moves: 0.9, loss: 0.1, first: ONE }],
-])('random worlds keep the rules: %s', (_, mood) => {
+])('Raft invariants hold under random faults: %s', (_, mood) => {
   for (let seed = 1; seed <= 200; seed++) {
     try {
       explore(seed, mood)
@@ -303,7 +303,7 @@ test.each<[string, Mood]>([
   }
 })
 
-describe('the rules notice a host that', () => {
+describe('the invariant checks detect a host that', () => {
   test.each(['answers before the sync', 'forgets its vote'] as const)('%s', mistake => {
     const broken = Array.from({ length: 3000 }, (_, i) => i + 1).find(seed => {
       try {

@@ -1,6 +1,7 @@
 /**
- * Every history of a small group, to a depth: three stores, two entries, one change of voters, one restart, messages in any order, lost or
- * doubled. Deeper: `RAFT_DEPTH=8 npx vitest run test/protocols/consensus/raft/small-worlds.test.ts`.
+ * Exhaustively explores a three-member group up to a fixed depth, with two proposals, one voter change and one restart.
+ * Messages can be reordered, lost or duplicated. To go deeper, run `RAFT_DEPTH=8 npx vitest run
+ * test/protocols/consensus/raft/small-worlds.test.ts`.
  */
 
 import { expect, test } from 'vitest'
@@ -9,7 +10,7 @@ import { World } from './world.ts'
 const DEPTH = Number(process.env.RAFT_DEPTH ?? 5)
 const IDS = ['a', 'b', 'c']
 
-/** What may happen at most so often in one history. */
+/** How many more times each event may occur in one history. */
 interface Left {
   readonly timeouts: number
   readonly proposals: number
@@ -27,7 +28,7 @@ class Small extends World {
 
   constructor() {
     super(1, { voters: IDS, learners: [] })
-    // The first leader is there, and its first entry is on its way.
+    // Start with an elected leader whose first entry is in flight.
     this.#timeout('a')
     while (this.of('a').raft.role !== 'leader') {
       for (const member of this.up) this.sync(member)
@@ -77,7 +78,7 @@ class Small extends World {
     this.turn(member)
   }
 
-  /** The member hears of nobody until it campaigns. */
+  /** Advances the member's clock until it starts an election. */
   #timeout(id: string): void {
     const { raft } = this.of(id)
     const { term } = raft
@@ -101,7 +102,7 @@ function worldAfter(events: readonly Event[]): Small {
   return world
 }
 
-test(`the rules hold in every history of ${DEPTH} events`, () => {
+test(`Raft invariants hold in every history of ${DEPTH} events`, () => {
   const seen = new Set<string>()
   let histories: Event[][] = [[]]
   for (let depth = 0; depth < DEPTH; depth++) {

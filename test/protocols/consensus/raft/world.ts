@@ -1,6 +1,6 @@
 /**
- * A group in a made-up world: disks that forget what was not synced, messages that are lost, doubled and late, members that crash, sleep and
- * are cut off. After each event the rules of the paper (figure 3) are checked over all members that there are.
+ * A simulated Raft group. Disks lose unsynced writes, messages are lost, duplicated or delayed, and members crash or
+ * are partitioned. The safety properties from figure 3 of the paper are checked after each event.
  */
 
 import { SeededRandom } from '../../../../sim/seeded-random.ts'
@@ -20,7 +20,7 @@ export const OPTIONS: RaftOptions = {
 interface Disk {
   state: HardState
   base: LogBase
-  /** Behind the base. */
+  /** The log entries after `base`. */
   entries: readonly { readonly term: number }[]
   applied: number
 }
@@ -46,14 +46,14 @@ export class World {
   readonly cuts = new Set<string>()
   net: Sent[] = []
   now = 0
-  /** By index: the committed entry, as text, and a term in which that was known. */
+  /** Maps each index to its committed entry as JSON, and the term in which the commit was observed. */
   readonly committed = new Map<number, { readonly text: string; readonly term: number }>()
   readonly #leaders = new Map<number, string>()
   proposed = 0
-  /** Messages that have arrived, or were lost on their way. */
+  /** The number of messages delivered or dropped. */
   delivered = 0
 
-  /** A host that breaks a promise: the rules must notice. */
+  /** A deliberate host bug that the invariant checks must detect. */
   mistake: 'answers before the sync' | 'forgets its vote' | undefined
 
   constructor(seed: number, voters: Voters, others: readonly string[] = []) {
@@ -97,7 +97,7 @@ export class World {
     return this.members.get(id) as Member
   }
 
-  /** Takes what the member has to say. */
+  /** Processes the member's pending outputs. */
   turn(member: Member): void {
     for (let output = member.raft.take(); output !== undefined; output = member.raft.take()) {
       member.writing.push(output)
@@ -115,7 +115,7 @@ export class World {
     this.#judge(member)
   }
 
-  /** The oldest turn that is not on the disk is written. */
+  /** Persists the member's oldest unsynced output. */
   sync(member: Member): void {
     const output = member.writing.shift()
     if (output === undefined) return
@@ -138,7 +138,7 @@ export class World {
     if (member?.isUp !== true || this.cuts.has(`${from}>${to}`)) return
     if (message.type !== 'snapshot') member.raft.receive(from, message)
     else if (message.term >= member.raft.term && message.base.index > member.raft.commit) {
-      // The host writes it whole, before it counts.
+      // The host persists the whole snapshot before it takes effect.
       while (member.writing.length > 0) this.sync(member)
       member.raft.restore(from, message.term, message.base)
       member.disk = { ...member.disk, base: message.base, entries: [], applied: message.base.index }
@@ -158,7 +158,7 @@ export class World {
     this.turn(leader)
   }
 
-  /** Drops what is applied and on the disk. */
+  /** Removes the applied and persisted entries from the log. */
   compact(member: Member): void {
     while (member.writing.length > 0) this.sync(member)
     member.raft.applied(member.disk.applied)
@@ -166,18 +166,18 @@ export class World {
     member.disk = { ...member.disk, base, entries: [...entries] }
   }
 
-  /** Somebody needs the group, and asks all members. */
+  /** Wakes every running member, as a client request would. */
   need(): void {
     for (const { raft } of this.up) raft.wake()
   }
 
-  /** All messages arrive and all disks write, for so long, while somebody needs the group. */
+  /** Wakes the group, then delivers all messages and syncs all disks for `ms`. */
   settle(ms: number): void {
     this.need()
     this.idle(ms)
   }
 
-  /** The same, while nobody needs it. */
+  /** Like `settle`, but without waking the group. */
   idle(ms: number): void {
     for (const until = this.now + ms; this.now < until; this.now += 20) {
       for (const member of this.up) this.tick(member)
@@ -192,7 +192,7 @@ export class World {
     }
   }
 
-  // --- the rules
+  // Invariant checks
 
   #judgeCommitted({ raft }: Member, index: number, entry: object): void {
     const text = JSON.stringify(entry)
@@ -208,7 +208,7 @@ export class World {
       throw new Error(`election safety: ${leader} and ${id} lead in ${raft.term}`)
     this.#leaders.set(raft.term, id)
     for (const [index, { text, term }] of this.committed) {
-      // One that leads no more, and does not know it, lacks what others have committed since.
+      // A stale leader may lack entries that were committed in later terms.
       if (index <= raft.log.base.index || term >= raft.term) continue
       const [entry] = index <= raft.log.last ? raft.log.from(index, 1) : []
       if (JSON.stringify(entry) !== text)

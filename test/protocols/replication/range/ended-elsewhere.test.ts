@@ -1,4 +1,4 @@
-/** A store that was cut off goes on with an old copy of what has ended for all others, who have forgotten it since. */
+/** A partitioned replica keeps running a task that the other replicas have cancelled and dropped. */
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../../../sim/replication/process.ts'
@@ -7,7 +7,7 @@ import { Bed } from '../bed.ts'
 
 const TASK = { everyMs: 1000, count: 1e6, runMs: 600 }
 
-/** One of a range's three stores, by its place in the list, is cut off, and runs what the others cancel and forget. */
+/** Partitions the replica at index `place`. It keeps running a task that the other two cancel and drop. */
 function forgottenBut(place: number): { bed: Bed; alone: string; others: string[] } {
   const bed = new Bed()
   const alone = bed.list()[place] as string
@@ -22,7 +22,7 @@ function forgottenBut(place: number): { bed: Bed; alone: string; others: string[
   bed.pass(10_000)
   expect(bed.starts('task').slice(-5)).toEqual(Array.from({ length: 5 }, () => alone))
   for (const store of others) {
-    // All of their lists have confirmed the end, and no log is left that tells of it.
+    // Mark the cancellation as stable, and restart so that no send log contains it.
     const process = bed.site(store).process as Process
     process.stable(0, (process.replication.replica(0) as Replica).applied)
     expect(process.made.get(0, 'task')).toBe(undefined)
@@ -42,34 +42,39 @@ function isOver(bed: Bed): void {
   expect(bed.holders('stays').length).toBe(3)
 }
 
-// Trace 76. A recurs, and C is cut off with its record. The others cancel it, all of their lists confirm that, and
-// the record goes. C acts alone, and runs it on. After the heal C has changes of it that are in no other context:
-// it is copied to all, and recurs for good. (rule 8)
-test.each([0, 1, 2])('trace 76: a task that was cancelled does not come back from store %i', place => {
+// Trace 76 (rule 8). A partitioned replica keeps running a recurring task that the others cancel and drop. After the
+// partition, it has changes that no other version vector covers. Copying them must not resurrect the task.
+test.each([0, 1, 2])('trace 76: partitioned replica %i does not resurrect a cancelled task', place => {
   const { bed } = forgottenBut(place)
   bed.heal()
   bed.pass(5000)
   isOver(bed)
 })
 
-test.each([0, 1, 2])('trace 76: nor if a run of it was asked for at store %i, and goes on', place => {
-  const { bed, alone } = forgottenBut(place)
-  bed.world.clients.call('trigger', 'task', alone)
-  bed.pass(50)
-  bed.heal()
-  bed.pass(5000)
-  isOver(bed)
-})
+test.each([0, 1, 2])(
+  'trace 76: a run triggered on partitioned replica %i does not resurrect a cancelled task',
+  place => {
+    const { bed, alone } = forgottenBut(place)
+    bed.world.clients.call('trigger', 'task', alone)
+    bed.pass(50)
+    bed.heal()
+    bed.pass(5000)
+    isOver(bed)
+  },
+)
 
-test.each([0, 1, 2])('trace 76: who comes later finds the same, after a run at store %i', place => {
-  const { bed, alone, others } = forgottenBut(place)
-  const late = others[1] as string
-  bed.crash(late)
-  bed.world.clients.call('trigger', 'task', alone)
-  bed.pass(50)
-  bed.heal()
-  bed.pass(8000)
-  bed.restart(late)
-  bed.pass(20_000)
-  isOver(bed)
-})
+test.each([0, 1, 2])(
+  'trace 76: the task stays cancelled when a member returns after a run on replica %i',
+  place => {
+    const { bed, alone, others } = forgottenBut(place)
+    const late = others[1] as string
+    bed.crash(late)
+    bed.world.clients.call('trigger', 'task', alone)
+    bed.pass(50)
+    bed.heal()
+    bed.pass(8000)
+    bed.restart(late)
+    bed.pass(20_000)
+    isOver(bed)
+  },
+)

@@ -1,10 +1,10 @@
-/** A change counts as applied, and turns out not to be readable when its record is made at last. */
+/** A deferred change counts as applied, but turns out to be unreadable when its record is built. */
 
 import { expect, test } from 'vitest'
 import { RangeWriter } from '../../../../src/protocols/replication/range/range-changes.ts'
 import { Bed } from '../bed.ts'
 
-test('its hole is there after each sync, also one that began before', () => {
+test('the hole for an unreadable change survives a sync that started earlier', () => {
   const bed = new Bed()
   const [owner, replica] = bed.list() as [string, string, string]
   bed.answered(bed.world.clients.call('create', 'task', owner, { at: bed.inMs(60_000) }))
@@ -20,7 +20,7 @@ test('its hole is there after each sync, also one that began before', () => {
   expect(range.synced.covers(dot.actor, dot.n)).toBe(false)
 })
 
-test('the next own change does not wait for it elsewhere', () => {
+test('the next local change does not depend on an unreadable change', () => {
   const own = new RangeWriter()
   own.addCause(1, 5)
   own.addCause(2, 1)

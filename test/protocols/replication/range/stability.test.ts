@@ -1,4 +1,7 @@
-/** What all have of a busy range, by the word of who acts (docs/internals/replication.md, rule 9). */
+/**
+ * Tests the owner's `stable` messages, which list the changes that all replicas have (docs/internals/replication.md,
+ * rule 9).
+ */
 
 import { expect, test } from 'vitest'
 import { FormerLists } from '../../../../src/protocols/replication/former-lists.ts'
@@ -11,11 +14,11 @@ import { Stability } from '../../../../src/protocols/replication/range/stability
 import { VersionVector } from '../../../../src/protocols/replication/version-vector.ts'
 
 const [A, B, C] = ['a', 'b', 'c'] as const
-/** By the numbers of their actors. */
+/** Builds a version vector from sequence numbers, indexed by actor. */
 const vector = (...ns: readonly number[]): VersionVector =>
   VersionVector.from(ns.map((n, actor) => ({ actor, n })).filter(({ n }) => n > 0))
 
-/** One range at a store of three, of which everything is set by hand. */
+/** A stub for one of three replicas, whose state the test sets directly. */
 class Site {
   readonly told: VersionVector[] = []
   readonly sent: Array<readonly [to: string, ReplicationMessage]> = []
@@ -81,13 +84,12 @@ const word = (all: VersionVector, upTo: VersionVector, viewId = 'v1'): Stable =>
   ...{ type: 'stable', range: 0, viewId, vector: all, upTo },
 })
 
-// Trace 60. A record has ended; A, B and C have the end. B had written a change of it before it heard of that; A
-// has it, and it is on its way to C. A tells C that all have the end. C lets the record go, the change comes, and
-// makes the task anew. (rule 9)
-test('trace 60: that all have an end counts only with all that who says so has', () => {
+// Trace 60 (rule 9). All replicas have a task's end, but a concurrent change from B is still in flight to C. If C
+// dropped the record on A's `stable` message, that change would recreate the task.
+test("trace 60: a stable message applies only once the replica has all of the sender's changes", () => {
   const site = new Site(C, 'replica')
   site.has(vector(5, 0))
-  // B's change 1 is on its way here.
+  // B's first change is still in flight.
   site.stability.receive(A, word(vector(5, 0), vector(5, 1)))
   site.check()
   expect(site.told).toEqual([])
@@ -95,7 +97,7 @@ test('trace 60: that all have an end counts only with all that who says so has',
   expect(site.told).toEqual([vector(5)])
 })
 
-test('in a busy range the next word comes before the last one counts, and neither is lost', () => {
+test('a pending stable message is not lost when newer ones arrive', () => {
   const site = new Site(C, 'replica')
   site.has(vector(5))
   for (let n = 6; n < 9; n++) site.stability.receive(A, word(vector(n - 2), vector(n)))
@@ -105,7 +107,7 @@ test('in a busy range the next word comes before the last one counts, and neithe
   expect(site.told).toEqual([vector(4), vector(6)])
 })
 
-test('a word counts for its own view, from the list, and while no former list is open', () => {
+test('a stable message requires the same view, a sender in the replica set and no open former set', () => {
   const site = new Site(C, 'replica')
   site.has(vector(5))
   site.stability.receive(A, word(vector(5), vector(5), 'v0'))
@@ -122,7 +124,7 @@ test('a word counts for its own view, from the list, and while no former list is
   expect(site.told).toEqual([])
 })
 
-test('who acts tells what all have, when it is new, and not too often', () => {
+test('the owner sends rate-limited stable messages when replicas make progress', () => {
   const site = new Site(A, 'owner')
   site.has(vector(7, 2))
   site.says(B, vector(5, 2))
@@ -136,7 +138,7 @@ test('who acts tells what all have, when it is new, and not too often', () => {
   site.stability.tick(1100)
   expect(site.sent).toHaveLength(2)
   site.stability.tick(1000 + REPLICATION_DEFAULTS.stableMs)
-  // Also B, which has all: it hears nothing of C while that lags.
+  // B is up to date, but needs the message to learn C's progress.
   expect(site.sent.slice(2)).toEqual([B, C].map(to => [to, word(vector(6, 1), vector(7, 2))]))
   site.role = 'replica'
   site.says(C, vector(7, 1))

@@ -1,4 +1,4 @@
-/** The search from edge to edge against a model that looks at each instant, and at each quarter of an hour, by itself. */
+/** Compares the calendar search with a brute-force model that checks every occurrence and every quarter hour. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -45,13 +45,13 @@ test.each<[OccurrenceSpec, string]>([
   [{ every: '4h', only: 'office' }, '12-21T12:00 12-21T16:00 12-22T12:00'],
   [{ every: '1h', only: 'office', tz: 'Asia/Tokyo' }, '12-21T00:00'],
   [{ cron: '0 * * * *', only: 'nyse', tz: 'Asia/Tokyo' }, '12-21T15:00'],
-])('%j comes when people mean it to', (spec, wanted) => {
+])('%j produces the expected occurrences', (spec, wanted) => {
   const found = instants(spec, CALENDARS, wanted.split(' ').length)
   expect(found.map(at => new Date(at).toISOString().slice(5, 16)).join(' ')).toBe(wanted)
 })
 
 test.each(['skip', 'next', 'previous'] as const)(
-  'a schedule that is closed for long, or for ever, takes little work with %s',
+  'a long or permanent calendar exclusion is evaluated quickly with %s',
   otherwise => {
     const before = process.cpuUsage().user
     const all = {
@@ -73,7 +73,7 @@ test.each(['skip', 'next', 'previous'] as const)(
 
 const WEEKDAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
 const ZONES = ['UTC', 'Europe/Paris', 'Australia/Lord_Howe', 'America/Santiago']
-/** The clocks of all of them change within the days that are looked at. */
+/** Each zone except UTC has a daylight saving transition in the tested period. */
 const BEGIN = Date.UTC(2026, 2, 20)
 const DAYS = 24
 
@@ -101,7 +101,7 @@ const drawn = fc.record({
   ),
 })
 
-test('instants are left out and moved as a model says, also on nights when the clocks change', () => {
+test('occurrences are skipped and moved as in the model, including across DST transitions', () => {
   fc.assert(
     fc.property(drawn, ({ tz, cron, otherwise, days, weekdays, daysTz, hours }) => {
       const dates = days.map(day => new Date(BEGIN + day * DAY_MS).toISOString().slice(0, 10))

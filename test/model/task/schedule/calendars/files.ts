@@ -1,4 +1,4 @@
-/** iCalendar files in the manner of those who publish holidays, with events of our own. */
+/** Synthetic iCalendar files in the styles that holiday publishers use. */
 
 const file = (...lines: string[]): string =>
   ['BEGIN:VCALENDAR', 'VERSION:2.0', ...lines, 'END:VCALENDAR', ''].join('\r\n')
@@ -30,7 +30,7 @@ END:VTIMEZONE`
 const WINDOWS = ';TZID="W. Europe Standard Time"'
 
 export const FILES = {
-  /** An event for each day of each year. */
+  /** A separate event for each date, without recurrence rules. */
   listed: file(
     'X-WR-TIMEZONE:UTC',
     event(
@@ -76,7 +76,7 @@ export const FILES = {
       'SUMMARY:Good Friday',
     ),
   ),
-  /** Hours in a zone that only the file knows, one of them moved. */
+  /** Timed events in a zone that the file defines, with one rescheduled instance. */
   windows: file(
     WINDOWS_ZONE,
     event(

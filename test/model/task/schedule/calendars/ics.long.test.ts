@@ -1,4 +1,4 @@
-/** The events of files against a second implementation, the package `ical.js`, over ten years; and their days in eight zones. */
+/** Compares iCalendar parsing with `ical.js` over ten years and in eight time zones. */
 
 import ICAL from 'ical.js'
 import { expect, test } from 'vitest'
@@ -33,7 +33,7 @@ function theirs(text: string): Array<{ from: number; to: number; isDays: boolean
 }
 
 test.each(Object.entries(FILES))(
-  'the file %s has the same events, and closes the same instants',
+  'the file %s has the same events and exclusions as with ical.js',
   (_, ics) => {
     const wanted = theirs(ics)
     const calendar = readCalendar({ ics }, NOW)

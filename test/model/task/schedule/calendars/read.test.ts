@@ -41,7 +41,7 @@ describe('dates', () => {
       ['2026-12-24T12:00..2026-12-24T18:00 Eve', '2026-12-31T22:00Z..2027-01-01T02:00Z'],
     ],
     ['2026-12-25 \u001b[2Jone\n2026-12-25 two', ['2026-12-25 [2Jone']],
-  ])('%j is read as people mean it', (dates, wanted) => {
+  ])('parses %j', (dates, wanted) => {
     expect(read({ dates }).dates).toEqual(wanted)
   })
 
@@ -64,11 +64,11 @@ describe('dates', () => {
     ['Holidays', /at least one date/],
     ['', /is empty/],
     [FILES.listed, /as ics instead/],
-  ])('%j is refused, not guessed', (dates, message) => {
+  ])('rejects the invalid or ambiguous input %j', (dates, message) => {
     expect(() => read({ dates })).toThrow(refusal(message))
   })
 
-  test('a calendar ends with its last date, which is told 60 days before', () => {
+  test('a calendar ends after its last date, with a warning 60 days earlier', () => {
     const view = calendarView(
       'closed',
       read({ dates: ['2026-07-01..2026-07-31', '2026-07-14'], hours: 'sun', tz: 'Asia/Tokyo' }),
@@ -89,7 +89,7 @@ describe('hours', () => {
     ['fri-mon', ['mon', 'fri-sun']],
     ['22:00-06:00', ['mon-sun 22:00-06:00']],
     ['weekends 0-24', ['sat-sun']],
-  ])('%j is read as people mean it', (hours, wanted) => {
+  ])('parses %j', (hours, wanted) => {
     expect(read({ hours }).hours).toEqual(wanted)
   })
 
@@ -100,7 +100,7 @@ describe('hours', () => {
     ['mon 9', /not a time range/],
     ['mon 9-25', /not a valid time of day/],
     ['mon 9-9', /empty time range/],
-  ])('%j is refused', (hours, message) => {
+  ])('rejects %j', (hours, message) => {
     expect(() => read({ hours })).toThrow(refusal(message))
   })
 })
@@ -123,12 +123,12 @@ describe('iCalendar', () => {
     expect(read({ ics }).dates).toEqual(LISTED)
   })
 
-  test('what recurs is written out from last year on, for ten years', () => {
+  test('recurring events are expanded from last year to ten years ahead', () => {
     const years = read({ ics: FILES.ruled }).dates.filter(date => date.endsWith('New Year'))
     expect([years.length, years[0], years.at(-1)]).toEqual([12, '2025-01-01 New Year', '2036-01-01 New Year'])
   })
 
-  test('a zone of Windows is read from the file, and changed events take the place of theirs', () => {
+  test('a Windows zone is read from the file, and modified instances replace the originals', () => {
     expect(
       read({ ics: FILES.windows })
         .dates.filter(date => /^2026-(?:0[3-8]).*Patches/.test(date))
@@ -151,14 +151,14 @@ describe('iCalendar', () => {
     expect(read({ ics: calendarOf(event(...lines), cancelled) }).dates).toEqual([date])
   })
 
-  test('of an event that was edited the latest version counts', () => {
+  test('the highest SEQUENCE of an edited event wins', () => {
     const versions = ['1224 SEQUENCE:1', '1225 SEQUENCE:2', '1226 SEQUENCE:2'].map(each =>
       event('UID:a', ...`DTSTART:2026${each}`.split(' ')),
     )
     expect(read({ ics: calendarOf(...versions) }).dates).toEqual(['2026-12-25', '2026-12-26'])
   })
 
-  test('one that recurs too often makes a calendar that ends earlier', () => {
+  test('a frequently recurring event is capped at 1500 dates', () => {
     const { dates } = read({
       ics: calendarOf(event('DTSTART:20200101T090000', 'DURATION:PT8H', 'RRULE:FREQ=DAILY')),
     })
@@ -175,13 +175,13 @@ describe('iCalendar', () => {
     [calendarOf(event('DTSTART:20261225', 'DTEND:20261224')), /before it begins/],
     [calendarOf(event('DTSTART;TZID=Mars:20261225T090000', 'DURATION:PT1H')), /TZID 'Mars'/],
     [calendarOf(event('DTSTART:20200101T090000', 'DURATION:PT1S', 'RRULE:FREQ=SECONDLY')), /too often/],
-  ])('%j is refused with its line', (ics, message) => {
+  ])('rejects %j with the cause', (ics, message) => {
     expect(() => read({ ics })).toThrow(refusal(message))
   })
 })
 
-describe('any text', () => {
-  /** Texts that were right, with some words cut out and others put in. */
+describe('fuzzed calendar input', () => {
+  /** Generates valid inputs with random deletions and insertions. */
   const edited = (texts: readonly string[], words: string): fc.Arbitrary<string> => {
     const word = fc.oneof(fc.constantFrom(...words.split('|')), fc.string({ unit: 'binary', maxLength: 3 }))
     const edits = fc.array(fc.tuple(fc.nat(), fc.nat(6), word), { minLength: 1, maxLength: 3 })
@@ -211,7 +211,7 @@ describe('any text', () => {
   }
 
   test.each(['dates', 'hours', 'ics'] as const)(
-    'as %s is refused as INVALID, or gives a calendar that reads the same again',
+    'as %s is rejected as INVALID or gives a calendar that round-trips',
     { timeout: 60_000 },
     kind => {
       let taken = 0

@@ -121,7 +121,7 @@ export const EXAMPLES: ReadonlyArray<readonly [start: string, rule: string, firs
   ],
 ]
 
-/** Both halves of the world, half an hour of summer time, offsets of 45 minutes, changes at midnight, and none at all. */
+/** Zones that cover both hemispheres, half-hour DST, 45-minute offsets, midnight transitions and no DST. */
 export const ZONES = [
   'America/New_York',
   'Europe/Paris',

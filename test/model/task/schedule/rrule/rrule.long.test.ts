@@ -1,6 +1,6 @@
 /**
- * Rules against a second implementation, the package `rrule`, over ten years. It steps local times, as if they were in UTC; the zone is put
- * to them by the simulator's own reading of the clocks.
+ * Compares recurrence rules with the `rrule` package over ten years. The package generates local times as if they were
+ * UTC, and the simulator's independent zone code converts them.
  */
 
 import fc from 'fast-check'
@@ -16,7 +16,10 @@ const YEARS_MS = 3653 * DAY_MS
 const timeOf = (stamp: string): number =>
   Date.parse(stamp.replace(/(....)(..)(..)T(..)(..)(..)Z?/, '$1-$2-$3T$4:$5:$6Z'))
 
-/** RFC 5545, 3.3.5: of a time that comes twice the first; one that does not exist by the offset before. */
+/**
+ * Follows RFC 5545, 3.3.5: a repeated time means its first occurrence, and a skipped time uses the offset before the
+ * gap.
+ */
 function instantOf(local: number, tz: string): number {
   const noon = Math.floor(local / DAY_MS) * DAY_MS + DAY_MS / 2
   const [before, after] = [noon - 2 * DAY_MS, noon + 2 * DAY_MS].map(at => offsetOf(tz, at)) as [
@@ -27,7 +30,7 @@ function instantOf(local: number, tz: string): number {
   return local - ([before, after].find(offset => offsetOf(tz, local - offset) === offset) ?? before)
 }
 
-/** The other one counts a time twice that two positions of BYSETPOS name: it gets the COUNT that gives as many different ones. */
+/** Raises COUNT for the `rrule` package, which counts a time twice if two BYSETPOS positions select it. */
 function counted(start: string, rule: string): string {
   const [text, count] = /;COUNT=(\d+)/.exec(rule) ?? []
   if (text === undefined || !rule.includes('BYSETPOS')) return rule
@@ -61,11 +64,11 @@ function compare(start: string, rule: string, tz: string, locals: readonly numbe
   for (let at = recurrence.next(0); at !== undefined && at <= last; at = recurrence.next(at)) found.push(at)
   const differs = found.findIndex((at, i) => at !== wanted[i])
   expect([text, found.length, found[differs]]).toEqual([text, wanted.length, wanted[differs]])
-  // From any time on, not only from an instant.
+  // The search must also work from a time that is not an occurrence.
   for (const at of wanted.filter((_, i) => i % 37 === 0)) expect(recurrence.next(at - 1)).toBe(at)
 }
 
-test.each(EXAMPLES)('%s %s has the same instants in eight zones', (start, rule) => {
+test.each(EXAMPLES)('%s %s matches the rrule package in eight zones', (start, rule) => {
   const locals = theirs(start, rule)
   expect(locals.length).toBeGreaterThan(2)
   for (const tz of ZONES) compare(start, rule, tz, locals)
@@ -90,7 +93,7 @@ const months = part('BYMONTH', fc.integer({ min: 1, max: 12 }))
 const [hours, minutes] = [part('BYHOUR', fc.nat(23)), part('BYMINUTE', fc.nat(59))]
 const weekStart = fc.constantFrom(...WEEKDAYS).map(day => `;WKST=${day}`)
 
-/** All of them fire: the other one would search to the year 9999. */
+/** Every generated rule has occurrences. Otherwise the `rrule` package would search until the year 9999. */
 const RULES = joined(
   fc.oneof(
     joined(
@@ -125,7 +128,7 @@ const RULES = joined(
   maybe(fc.integer({ min: 1, max: 60 }).map(n => `;COUNT=${n}`)),
 )
 
-test('drawn rules have the same instants, also with RDATE and EXDATE', () => {
+test('random rules match the rrule package, including RDATE and EXDATE', () => {
   const stampOf = (at: number): string => new Date(at).toISOString().replace(/[-:]|\.000Z/g, '')
   const starts = fc
     .integer({ min: Date.UTC(2020, 0) / 1000, max: Date.UTC(2028, 0) / 1000 })

@@ -22,7 +22,7 @@ function localTimes(spec: RruleOccurrences, count: number, from = FROM): string[
   )
 }
 
-test.each(EXAMPLES)('%s %s begins as the standard says', (start, rule, first) => {
+test.each(EXAMPLES)('%s %s has the first occurrences listed in RFC 5545', (start, rule, first) => {
   const wanted = first.split(' ')
   const found = localTimes(
     { rrule: `DTSTART;TZID=America/New_York:${start}\nRRULE:${rule}` },
@@ -50,14 +50,14 @@ test.each([
   ['FREQ=HOURLY;INTERVAL=12;EXDATE=2026-01-02', '01T12 03T00 03T12'],
   ['rrule:freq=weekly; byday=mo; byhour=9\\nrdate;value=date:20260107', '05T09 07T09 12T09'],
   ['RDATE:20260109T120000,20260103T070000Z/PT1H', '03T08 09T12'],
-  // An EXDATE takes an RDATE away, and one of a COUNT.
+  // EXDATE also removes an RDATE, and an excluded date still counts toward COUNT.
   [
     'DTSTART:20260101T090000 RRULE:FREQ=DAILY;COUNT=3 RDATE:20260110,20260111 EXDATE:20260102,20260110',
     '01T09 03T09 11T09',
   ],
   ['DTSTART:20260101T090000 FREQ=DAILY;UNTIL=20260102', '01T09 02T09'],
   ['DTSTART:20260101T080000Z FREQ=DAILY;UNTIL=20260102T075959Z', '01T09'],
-])('%j has its dates', (rrule, times) => {
+])('%j produces the expected dates', (rrule, times) => {
   expect(localTimes({ rrule, tz: 'Europe/Paris' }, 3).map(each => each.slice(8, 13))).toEqual(
     times.split(' '),
   )
@@ -83,7 +83,7 @@ test.each([
   ['FREQ=DAILY EXRULE:FREQ=WEEKLY', /Expected DTSTART/],
   ['DTSTART;TZID=Europe/Pariss:20260101T090000 FREQ=DAILY', /Did you mean 'Europe\/Paris'/],
   ['DTSTART;TZID=Asia/Tokyo:20260101T090000 FREQ=DAILY', /DTSTART in Asia\/Tokyo, but tz is Europe\/Paris/],
-])('%j is refused with what was meant', (rrule, message) => {
+])('%j is rejected with a hint', (rrule, message) => {
   expect(() => localTimes({ rrule, tz: 'Europe/Paris' }, 1)).toThrow(
     expect.objectContaining({ code: 'INVALID', field: 'rrule', message: expect.stringMatching(message) }),
   )
@@ -99,7 +99,7 @@ test.each([
   'FREQ=MINUTELY;INTERVAL=14;BYMINUTE=1',
   'FREQ=MONTHLY;BYDAY=MO;BYSETPOS=6',
   'DTSTART:00010101T000000 FREQ=SECONDLY;BYMONTH=2;BYMONTHDAY=29;BYHOUR=0;BYMINUTE=0;BYSECOND=0;COUNT=10000',
-])('%s never fires, which is known at once', rrule => {
+])('quickly detects that %s never fires', rrule => {
   const before = process.cpuUsage().user
   expect(localTimes({ rrule, tz: 'Europe/Paris' }, 1)).toEqual([])
   expect((process.cpuUsage().user - before) / 1000).toBeLessThan(1000)
@@ -123,29 +123,32 @@ const ALIKE = [
   ['FREQ=MINUTELY;INTERVAL=20', '*/20 * * * *'],
 ] as const
 
-test.each(ZONES.slice(0, 6))('on the nights of %s a rule fires as the judge of cron patterns says', tz => {
-  let night = FROM
-  for (let n = 0; n < 2; n++) {
-    night = nextClockChange(tz, night)!.at
-    const [from, to] = [night - 5 * HOUR_MS, night + 5 * HOUR_MS]
-    for (const [rrule, pattern] of ALIKE)
-      for (const gap of ['auto', 'skip', 'shift'] as const)
-        for (const overlap of ['auto', 'first', 'second', 'both'] as const) {
-          const dst = { gap, overlap }
-          const found = occurrences({ rrule, tz, dst }, { from, count: 40 }).filter(at => at <= to)
-          // Unlike the cron pattern, a rule with a step of several hours follows the wall clock by default.
-          const byClock = {
-            gap: gap === 'auto' ? 'shift' : gap,
-            overlap: overlap === 'auto' ? 'first' : overlap,
-          } as const
-          const policy = rrule === 'FREQ=HOURLY;INTERVAL=2' ? byClock : keptDst(pattern, tz, dst)
-          const judged = instantsOf({ kind: 'cron', pattern, tz, dst: policy }, from, to)
-          expect([rrule, dst, found]).toEqual([rrule, dst, judged])
-        }
-  }
-})
+test.each(ZONES.slice(0, 6))(
+  'a rule matches the equivalent cron pattern around DST transitions in %s',
+  tz => {
+    let night = FROM
+    for (let n = 0; n < 2; n++) {
+      night = nextClockChange(tz, night)!.at
+      const [from, to] = [night - 5 * HOUR_MS, night + 5 * HOUR_MS]
+      for (const [rrule, pattern] of ALIKE)
+        for (const gap of ['auto', 'skip', 'shift'] as const)
+          for (const overlap of ['auto', 'first', 'second', 'both'] as const) {
+            const dst = { gap, overlap }
+            const found = occurrences({ rrule, tz, dst }, { from, count: 40 }).filter(at => at <= to)
+            // Unlike the cron pattern, a rule with a step of several hours follows the wall clock by default.
+            const byClock = {
+              gap: gap === 'auto' ? 'shift' : gap,
+              overlap: overlap === 'auto' ? 'first' : overlap,
+            } as const
+            const policy = rrule === 'FREQ=HOURLY;INTERVAL=2' ? byClock : keptDst(pattern, tz, dst)
+            const judged = instantsOf({ kind: 'cron', pattern, tz, dst: policy }, from, to)
+            expect([rrule, dst, found]).toEqual([rrule, dst, judged])
+          }
+    }
+  },
+)
 
-test('any text is refused as INVALID, or is a rule whose instants grow and whose stored text reads the same', () => {
+test('a fuzzed rule is rejected as INVALID, or round-trips and has increasing occurrences', () => {
   const word = fc.oneof(
     fc.constantFrom(
       ...'FREQ=DAILY FREQ=YEARLY FREQ=SECONDLY RRULE: DTSTART: EXDATE: RDATE: ;TZID=Asia/Tokyo: ;BYDAY= ;BYSETPOS= ;INTERVAL= ;COUNT= ;UNTIL= ;BYWEEKNO= ;BYHOUR= MO -1 53 20260229 20260301T023000 99991231T235959Z 00010101 ; , : = / __proto__'.split(
