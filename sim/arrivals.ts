@@ -1,4 +1,4 @@
-/** Arrivals: does something at random instants, on average once in `gapMs`, until it is stopped. */
+/** A Poisson process: calls `act` at random times, on average once every `gapMs`, until it is stopped. */
 
 import { type Random, streamOf } from '../src/ports/random.ts'
 import type { VirtualClock } from './virtual-clock.ts'

@@ -1,6 +1,6 @@
 /**
- * A WorkerChannel between two simulated processes: frames are copied when they are sent, and arrive in order after a small
- * latency; frames on their way when either side dies may or may not arrive.
+ * A WorkerChannel between two simulated processes. Frames are copied when sent, and arrive in order after a short
+ * delay. If either process dies, frames in flight may be lost.
  */
 
 import { invariant } from '../src/errors.ts'
@@ -11,7 +11,7 @@ import type { SimulatedProcess } from './process.ts'
 import { KIND } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The longest time of a frame on its way, ms (unless its receiver is stopped). */
+/** Maximum latency of a frame, unless the receiving process is paused. */
 export const LATENCY_MS_MAX = 4
 
 interface ChannelPorts {
@@ -23,7 +23,7 @@ interface ChannelPorts {
 
 const copies = new CopyBuffers(16 * 1024)
 
-/** The two ends of a channel; `a` and `b` are the processes that hold them. */
+/** Creates the two ends of a channel between the processes `a` and `b`. */
 export function channelPair(
   ports: ChannelPorts,
   a: SimulatedProcess,
@@ -44,10 +44,10 @@ export class ChannelEnd implements WorkerChannel {
   readonly #process: SimulatedProcess
   readonly #kind: number
   #events: WorkerChannelEvents | undefined
-  /** Events from before start(). */
+  /** Events that arrived before `start()` was called. */
   #early: Array<() => void> = []
   #closed = false
-  /** No frame to this end arrives before an earlier one. */
+  /** Arrival time of the latest frame. Later frames must not overtake it. */
   #arrivesAt = 0
 
   constructor(ports: ChannelPorts, process: SimulatedProcess, kind: number) {
@@ -69,7 +69,7 @@ export class ChannelEnd implements WorkerChannel {
     const frame = copies.of(bytes)
     this.#process.trace.markBytes(this.#kind, frame)
     this.peer.#arrive(events => events.frame(frame))
-    // By contract the sender must not use the frame again. If it does, the receiver must not be affected.
+    // The sender must not reuse a buffer after sending it. Overwrite the buffer to expose any reuse.
     bytes.fill(0xaa)
   }
 
@@ -82,7 +82,7 @@ export class ChannelEnd implements WorkerChannel {
     })
   }
 
-  /** The process at this end died: its kernel closes the channel. */
+  /** Closes the channel, as the kernel does when the process at this end dies. */
   cut(): void {
     this.close()
   }

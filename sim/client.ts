@@ -1,10 +1,10 @@
 /**
- * A simulated user: a process with one channel to the engine, over which it makes calls and runs handlers (worker.ts). It
- * uses the wire protocol itself, so that it can repeat a request byte for byte, also over a restart. The history has its
- * observations and nothing else.
+ * A simulated client process that makes calls and runs handlers (worker.ts) over one channel to the engine. It speaks
+ * the wire protocol directly, so that it can resend a request byte for byte, even after a restart. It records its
+ * observations in the history.
  *
- * A request is repeated until it has a definite answer. Some answers are treated as lost, and their requests repeated
- * although they were acknowledged.
+ * The client retries each request until it gets a final response. It also discards some responses, to test retries of
+ * acknowledged requests.
  */
 
 import type { RunView } from '../src/model/task/views.ts'
@@ -21,7 +21,7 @@ import type { VirtualClock } from './virtual-clock.ts'
 import { SimulatedWorker, type WorkerOptions } from './worker.ts'
 
 interface ClientOptions extends WorkerOptions {
-  /** Share of requests that are sent twice, and of answers that are treated as lost. */
+  /** Fraction of requests that are sent twice, and of responses that are treated as lost. */
   readonly repeatShare: number
 }
 
@@ -47,7 +47,7 @@ function hadNoEffect(
   return result === 'exists' || (op.method === 'cancel' && answer?.cancelled === false)
 }
 
-/** After these errors the request is repeated; any other answer is definite. */
+/** Error codes after which the client retries. Every other response is final. */
 const RETRIED = new Set(['STORE_FULL', 'TOO_MANY', 'CLOSED', 'ENGINE_STOPPED', 'STORE_FAILED'])
 const RETRY_MS = 700
 
@@ -63,12 +63,12 @@ export class SimulatedClient {
   process: SimulatedProcess
   #nextCall = 1
   #nextNumber = 0
-  /** Numbers without a definite answer. */
+  /** Numbers of the requests that have no final response yet. */
   readonly #unanswered = new Set<number>()
   readonly #requests = new Map<number, Request>()
   readonly #open = new Set<Request>()
   readonly #queries = new Map<number, Query>()
-  /** The run is over: nothing is repeated any more. */
+  /** Set when the simulation ends, to stop all retries. */
   isOver = false
 
   constructor(
@@ -112,7 +112,7 @@ export class SimulatedClient {
     for (const request of this.#open) this.#again(request, 200 * this.#random.float())
   }
 
-  /** The client's own process dies: its handlers are gone, but its user remembers the requests. */
+  /** Kills the client's process and its handlers. Pending requests survive and are retried. */
   die(): void {
     this.process.die()
     this.process = new SimulatedProcess(this.#clock, this.#trace)
@@ -120,7 +120,7 @@ export class SimulatedClient {
     this.#disconnected()
   }
 
-  /** The connection breaks; the client lives on. */
+  /** Drops the connection without killing the client. */
   disconnect(): void {
     const { channel } = this.#worker
     this.#disconnected()
@@ -134,9 +134,9 @@ export class SimulatedClient {
     this.#worker.disconnected()
   }
 
-  // --- calls that change something
+  // --- mutating calls
 
-  /** One schedule call with these tasks, as items of one batch. */
+  /** Schedules the tasks in one batch call. */
   schedule(items: ReadonlyArray<{ readonly story: Story; readonly spec: Spec }>): Op[] {
     const definitions: Uint8Array[] = []
     const ops = items.map(({ story, spec }) => {
@@ -202,7 +202,7 @@ export class SimulatedClient {
     this.#clock.setTimer(ms, () => this.#send(request))
   }
 
-  /** Each item's status, or its error. */
+  /** Handles a response. `results` has a status or an error for each item of the request. */
   #acknowledged(
     request: Request,
     results: ReadonlyArray<string | CallFailed>,
@@ -214,8 +214,8 @@ export class SimulatedClient {
       this.#record(request, results, answer, true)
       return this.#again(request, RETRY_MS * (0.5 + this.#random.float()))
     }
-    // Now and then the answer is treated as lost: the request stays open, and is repeated. A request without an effect is
-    // not in the journal: after a crash it may have one.
+    // Occasionally treat the response as lost and retry. A request that had no effect is not journaled, so its retry
+    // may take effect after a crash.
     const isLost =
       request.ops.every(op => op.sendCount < 4) && this.#random.float() < this.options.repeatShare
     this.#record(request, results, answer, isLost)
@@ -246,14 +246,14 @@ export class SimulatedClient {
     }
   }
 
-  /** A further answer to a request that was sent twice. */
+  /** Compares a duplicate response with the first response to the same request. */
   #compare(request: Request, results: ReadonlyArray<string | CallFailed>): void {
     for (const [i, op] of request.ops.entries()) {
       const result = results[i] as string | CallFailed
       const outcome = result instanceof CallFailed ? result.code : result
       if (outcome === op.outcome) continue
       this.#history.count('answered otherwise')
-      // Refused first, and carried out the second time: from then on nothing is certain.
+      // The request was rejected first and executed the second time, so the task's state is now uncertain.
       if (
         !(result instanceof CallFailed) &&
         !SCHEDULE_STATUS.includes(op.outcome as never) &&
@@ -263,7 +263,7 @@ export class SimulatedClient {
     }
   }
 
-  // --- calls that only look
+  // --- read-only calls
 
   query<M extends keyof CallAnswers>(request: CallRequest & { readonly method: M }): Promise<CallAnswers[M]> {
     return new Promise((resolve, reject) => {
@@ -274,7 +274,7 @@ export class SimulatedClient {
     })
   }
 
-  // --- what comes in
+  // --- incoming messages
 
   #onScheduled(call: number, results: ReadonlyArray<string | CallFailed>): void {
     const request = this.#requests.get(call)
@@ -308,7 +308,7 @@ export class SimulatedClient {
     else if (event.type !== 'retry') this.#trace.note(`event ${JSON.stringify(event).slice(0, 200)}`)
   }
 
-  /** The engine reports the end of a run. */
+  /** Records that the engine reported a run as finished. */
   ended(run: RunView, from: 'event' | 'result'): void {
     this.#history.story(run.task).ends.push({
       runId: run.id,

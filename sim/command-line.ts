@@ -1,4 +1,4 @@
-/** The options of the simulator's command line, parsed and checked. */
+/** Parses and validates the simulator's command-line options. */
 
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -40,13 +40,13 @@ export const USAGE = `npm run sim -- [options]
 export interface Options {
   readonly seed: number
   readonly seeds: number
-  /** The number of processes; 1: only this one. */
+  /** Number of processes that run seeds. */
   readonly jobs: number
   readonly timeoutMs: number | undefined
   readonly minutes: number
   readonly mix: string
   readonly isMesh: boolean
-  /** Its seed and minutes are in the options, too. */
+  /** The scenario file and its parsed content, which also supplies `minutes` and the default `seed`. */
   readonly scenario: { readonly file: string; readonly said: Scenario } | undefined
   readonly saveScenario: string | undefined
   readonly shrink: string | undefined
@@ -63,7 +63,7 @@ export interface Options {
   readonly help: boolean
 }
 
-/** Throws an error with a line for the user. */
+/** Throws an error with a one-line message if an option is invalid. */
 export function readOptions(args: string[]): Options {
   const { values } = parseArgs({
     args,
@@ -138,7 +138,7 @@ export function readOptions(args: string[]): Options {
   }
 }
 
-/** Options that the scenario file sets can't be given as well. */
+/** Reads the scenario file. Rejects options that would conflict with the file. */
 function scenarioOf({
   scenario: file,
   ...others
@@ -157,7 +157,7 @@ function scenarioOf({
   return { file, said: readScenario(file) }
 }
 
-/** A hunt may have several bugs, a run one; a scenario's bug is one of a mesh. */
+/** Validates `--mutant`. It accepts a list of names with `--mutants`, and otherwise a single name. */
 function checkMutants(said: string | undefined, isHunt: boolean, isMesh: boolean): void {
   const ofMesh = isHunt ? MESH_MUTANTS.map(({ name }) => name) : meshBugNames()
   const ofNode = MUTANTS.map(({ name }) => name)
@@ -170,7 +170,7 @@ function checkMutants(said: string | undefined, isHunt: boolean, isMesh: boolean
   }
 }
 
-/** Two nodes can't agree on which one is dead; a single one is the smallest mesh with tasks. */
+/** Parses `--nodes`. Two is not allowed, because two nodes cannot agree on which of them is dead. */
 function nodesOf(text: string | undefined): number | undefined {
   if (text === undefined || text === '1') return text === undefined ? undefined : 1
   if (!/^\d+$/.test(text) || Number(text) < 3)
@@ -186,7 +186,7 @@ function number(name: string, text: string | undefined, fallback: number, least:
   return value
 }
 
-/** Fractions of a minute are allowed: 0.5. */
+/** Parses `--minutes`, which may be a fraction such as 0.5. */
 function minutesOf(text: string): number {
   const minutes = Number(text)
   if (text.trim() === '' || !Number.isFinite(minutes) || minutes <= 0)

@@ -1,4 +1,4 @@
-/** Classifies the failures of a hunt, and formats its closing summary. */
+/** Classifies the failures found in a range of seeds, and formats the final summary. */
 
 /**
  * - `safety`: a guarantee was broken, acknowledged work was lost, or an engine crashed. This is the default.

@@ -1,6 +1,6 @@
 /**
- * The wire protocol for simulated users: encodes requests as bytes that can be repeated unchanged, and decodes answers. It
- * is separate from the library, which never sends the same request twice by itself.
+ * Encodes requests and decodes responses for simulated clients. They cannot use the library for this, because they must
+ * be able to resend identical bytes.
  */
 
 import { ByteReader, ByteWriter } from '../src/lib/bytes.ts'
@@ -12,7 +12,7 @@ import { MESSAGE, SAME_ERROR, SCHEDULE_STATUS, type WireError } from '../src/mod
 import { type Hello, type RunMessage, readRun } from '../src/model/wire/worker-protocol.ts'
 import type { Spec } from './history.ts'
 
-/** The error of a call, as the engine gave it. Never thrown, as a stack for each would take time. */
+/** An error response from the engine. It does not extend Error, because capturing stack traces is slow. */
 export class CallFailed {
   readonly code: string
   readonly message: string
@@ -23,7 +23,7 @@ export class CallFailed {
   }
 }
 
-/** A definition as bytes; `callerBytes` and `n` are its requestId. */
+/** Encodes a task definition. `callerBytes` and `n` form its request ID. */
 export function definitionBytes(id: string, spec: Spec, callerBytes: Uint8Array, n: number): Uint8Array {
   const out = new ByteWriter(256)
   const { isGenerated, ifAbsent, keyTtlMs, name, madeAtWall: madeAt, schedule, payload } = spec
@@ -64,7 +64,7 @@ export function writeHello(out: ByteWriter, hello: Hello): void {
   out.utf8(JSON.stringify(hello))
 }
 
-/** The differences from the default policy, as the library writes them. */
+/** Encodes only the fields that differ from the default policy, as the library does. */
 function policyTextOf(policy: Policy): string {
   const defaults: Readonly<Record<string, unknown>> = { ...DEFAULT_POLICY }
   const parts: Record<string, unknown> = {}
@@ -83,7 +83,7 @@ export interface FrameEvents {
   unknown(type: number): void
 }
 
-/** Decodes a frame of an engine. */
+/** Decodes a frame from the engine, and calls `events` for each message in it. */
 export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
   const reader = new ByteReader(bytes)
   while (reader.remaining > 0) {
@@ -100,7 +100,7 @@ export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
     } else if (type === MESSAGE.abort) events.abort(reader.varuint(), reader.u8())
     else if (type === MESSAGE.event) events.event(JSON.parse(reader.utf8(2 ** 24)) as EngineEvent)
     else if (type === MESSAGE.near) {
-      // These users choose their ids freely, but the bytes have to be valid all the same.
+      // Simulated clients ignore this hint when they choose IDs, but still validate it.
       const of = reader.varuint()
       for (let left = reader.varuint(); left > 0; left--)
         if (reader.varuint() >= of) return events.unknown(type)
@@ -110,7 +110,7 @@ export function readFrame(bytes: Uint8Array, events: FrameEvents): void {
 
 function readResults(reader: ByteReader): Array<string | CallFailed> {
   const count = reader.varuint()
-  reader.varuint() // copies
+  reader.varuint() // Skip the replica count.
   const special = reader.u8() === 1
   const results: Array<string | CallFailed> = []
   for (let i = 0; i < count; i++) {

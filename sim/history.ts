@@ -1,8 +1,8 @@
 /**
- * History: the observations of the simulated users. Each call with the instants of its sending and its acknowledgement, each
- * attempt as its handler saw it, each reported end, and the faults of the node. The checkers judge from this alone.
+ * The history of a standalone simulation: every call, attempt, reported outcome and injected fault. It is the checkers'
+ * only input.
  *
- * Instants named `at` are on the monotonic clock, which never jumps; those with `wall` in their names are epoch ms.
+ * Times named `at` are on the monotonic clock. Times with `wall` in their names are epoch milliseconds.
  */
 
 import type { Policy } from '../src/model/task/policy.ts'
@@ -13,17 +13,17 @@ import type { VirtualClock } from './virtual-clock.ts'
 
 export type Method = 'schedule' | 'cancel' | 'pause' | 'resume' | 'trigger' | 'retry'
 
-/** The behaviour of a task's handler; drawn by the workload, carried out by the clients. */
+/** How a task's handler behaves. The workload chooses the values, and the simulated workers follow them. */
 export interface Conduct {
   readonly durationMs: readonly [min: number, max: number]
-  /** Share of attempts that throw. */
+  /** Fraction of attempts that throw. */
   readonly failShare: number
-  /** The number of first attempts that throw in any case. */
+  /** Number of initial attempts that always throw. */
   readonly failFirst: number
-  /** Share of attempts that don't end until they are aborted. */
+  /** Fraction of attempts that hang until they are aborted. */
   readonly hangShare: number
   readonly fatalShare: number
-  /** Tasks that a completed attempt schedules. */
+  /** Number of follow-up tasks that a completed attempt schedules. */
   readonly followUps: number
 }
 
@@ -43,7 +43,7 @@ export interface Spec {
   readonly tenant?: string
   readonly schedule: Schedule
   readonly policy: Policy
-  /** JSON; undefined for none. */
+  /** The payload as JSON, if there is one. */
   readonly payload: string | undefined
   readonly conduct: Conduct
   readonly keyTtlMs: number
@@ -52,7 +52,7 @@ export interface Spec {
   readonly madeAtWall: number
 }
 
-/** One changing call, from its first sending to its acknowledgement. */
+/** A mutating call, including all its retries. */
 export interface Op {
   readonly method: Method | 'send'
   readonly story: Story
@@ -64,16 +64,16 @@ export interface Op {
   readonly sentAt: number
   readonly madeAtWall: number
   sendCount: number
-  /** The first acknowledgement. */
+  /** Time of the first acknowledgement. */
   ackAt: number | undefined
-  /** created, replaced, exists; for other methods 'done'; or the code of an error. */
+  /** `created`, `replaced` or `exists` for a schedule call, `done` for other calls, or an error code. */
   outcome: string | undefined
   answer: Record<string, unknown> | undefined
-  /** Its effect is unknown: refused as too old after it had been sent before. */
+  /** Whether the call's effect is unknown, for example because a retry was rejected as too old. */
   unknown: boolean
 }
 
-/** A call that was not sent yet. */
+/** Initial field values of a call that has not been sent. */
 export const UNSENT = {
   sendCount: 0,
   ackAt: undefined,
@@ -82,17 +82,17 @@ export const UNSENT = {
   unknown: false,
 }
 
-/** All calls about one task id, and all observations of it. */
+/** Everything recorded about one task ID: its calls, attempts and reported outcomes. */
 export interface Story<O extends Op = Op> {
   readonly id: string
-  /** loose: its calls overlap, so only properties that hold in any order are checked. */
+  /** Whether calls for this task may be concurrent. If so, only order-independent properties are checked. */
   readonly loose: boolean
   readonly ops: O[]
   readonly attempts: Attempt[]
   readonly ends: End[]
-  /** Instants that the engine reported as missed. */
+  /** Number of occurrences that the engine reported as missed. */
   missed: number
-  /** Made by a completed run: its story begins there. */
+  /** For a follow-up task, the run that created it. */
   parent: { readonly runId: string; readonly spec: Spec; readonly attempts: Attempt[] } | undefined
 }
 
@@ -100,14 +100,14 @@ export function newStory<O extends Op>(id: string, loose = false): Story<O> {
   return { id, loose, ops: [], attempts: [], ends: [], missed: 0, parent: undefined }
 }
 
-/** The story of an id, which begins if there is none. */
+/** Returns the log of a task ID, creating it if necessary. */
 export function storyIn<O extends Op>(stories: Map<string, Story<O>>, id: string, loose: boolean): Story<O> {
   const story = stories.get(id) ?? newStory(id, loose)
   stories.set(id, story)
   return story
 }
 
-/** The last schedule that was asked for. */
+/** Returns the definition from the task's latest schedule call. */
 export function lastSpecOf(story: Story): Spec | undefined {
   return story.ops.findLast(op => op.spec !== undefined)?.spec
 }
@@ -132,24 +132,26 @@ export interface Attempt {
   readonly attempt: number
   readonly fence: string | undefined
   readonly client: number
-  /** The life of the engine that sent it. */
+  /** Number of the engine incarnation that dispatched the attempt. */
   readonly boot: number
   readonly receivedAt: number
   readonly startedAt: number
   readonly startedWall: number
-  /** The op with its payload, or why the payload is wrong. */
+  /** The schedule call whose payload the handler received. If none matches, `payloadFault` says why. */
   readonly version: Op | undefined
   readonly payloadFault: string | undefined
   endedAt: number | undefined
   endedWall: number | undefined
-  /** killed: its process died; orphaned: it ended without a connection to the engine. */
+  /**
+   * `killed` means that the worker died. `orphaned` means that the attempt ended while disconnected from the engine.
+   */
   end: 'completed' | 'failed' | 'fatal' | 'killed' | 'orphaned' | undefined
   result: string | undefined
   abortedAt: number | undefined
   abortReason: string | undefined
 }
 
-/** The end of a run as the engine reported it, and so as it is on disk. */
+/** A run's outcome as the engine reported it. A reported outcome must be durable. */
 interface End {
   readonly runId: string
   readonly state: string
@@ -160,14 +162,14 @@ interface End {
   readonly from: 'event' | 'result'
 }
 
-/** A span in which the node was disturbed; `late`: runs may be late in it, or missed by their policy. */
+/** An interval in which a fault was active. Runs may be late or misfire during it. */
 interface Disturbance {
   readonly kind: string
   readonly from: number
   to: number
 }
 
-/** A life of the engine. */
+/** One incarnation of the engine, from its start to its exit. */
 export interface Boot {
   readonly number: number
   readonly startedAt: number
@@ -180,11 +182,11 @@ export class History extends RunHistory {
   readonly stories = new Map<string, Story>()
   readonly boots: Boot[] = []
   readonly disturbances: Disturbance[] = []
-  /** Jumps of the wall clock: from `at` on, wall = monotonic + offset. */
+  /** One entry per wall-clock jump. From `at` onwards, wall time = monotonic time + `offset`. */
   readonly offsets: Array<{ readonly at: number; readonly offset: number }> = []
-  /** The lost connections of workers while the engine lived. */
+  /** Worker connections that were lost while the engine was running. */
   readonly workersLost: Array<{ readonly at: number; readonly client: number }> = []
-  /** All pages of tasks() at the end, and after one more restart. */
+  /** The full result of `tasks()` at the end. `listedAgain` is the result after one more restart. */
   listed: readonly TaskView[] = []
   listedAgain: readonly TaskView[] = []
   status: StatusView | undefined
@@ -208,7 +210,7 @@ export class History extends RunHistory {
     this.offsets.push({ at: this.now, offset: this.clock.wallOffset })
   }
 
-  /** Opens a disturbance; the returned function ends it. */
+  /** Records the start of a fault. Returns a function that records its end. */
   disturb(kind: string): () => void {
     const disturbance: Disturbance = { kind, from: this.now, to: Number.POSITIVE_INFINITY }
     this.disturbances.push(disturbance)
@@ -227,7 +229,7 @@ export class History extends RunHistory {
     return at + offset
   }
 
-  /** The first instant at or after `from` when the wall clock shows `wall` or more; Infinity if it never does. */
+  /** Returns the first monotonic time at or after `from` when the wall clock has reached `wall`, or Infinity. */
   reachedAt(wall: number, from: number): number {
     for (const [i, { at, offset }] of this.offsets.entries()) {
       const until = this.offsets[i + 1]?.at ?? Number.POSITIVE_INFINITY
@@ -238,7 +240,7 @@ export class History extends RunHistory {
     return Number.POSITIVE_INFINITY
   }
 
-  /** The latest wall time that was shown up to `at`, from `since` on. */
+  /** Returns the highest wall-clock reading between `since` and `at`. */
   highestWall(at: number, since = Number.NEGATIVE_INFINITY): number {
     let highest = Number.NEGATIVE_INFINITY
     for (const [i, each] of this.offsets.entries()) {
@@ -249,13 +251,13 @@ export class History extends RunHistory {
     return highest
   }
 
-  /** The earliest one that was shown in the span. */
+  /** Returns the lowest wall-clock reading between `since` and `until`. */
   lowestWall(since: number, until: number): number {
     const set = this.offsets.filter(({ at }) => at > since && at <= until)
     return Math.min(this.wallAt(since), ...set.map(({ at, offset }) => at + offset))
   }
 
-  /** The latest instant at or after `from` at which the node had recovered from a disturbance; `from` if there was none. */
+  /** Returns the first time at or after `from` that is at least `marginMs` away from every fault. */
   calmFrom(from: number, marginMs: number): number {
     let calm = from
     let moved = true
@@ -271,7 +273,10 @@ export class History extends RunHistory {
     return calm
   }
 
-  /** Waiting runs of a handler at the end; 0 if none of them was started any more: then it is stuck, not busy. */
+  /**
+   * Returns the handler's backlog at the end. Returns 0 if no run started recently, because the handler is then stuck
+   * instead of busy.
+   */
   waitingAtEnd(name: string): number {
     const lately = this.endedAt - 5000
     const isBusy = [...this.stories.values()].some(({ attempts }) =>
@@ -282,14 +287,14 @@ export class History extends RunHistory {
       .length
   }
 
-  /** True if something disturbed the node in [from, to]. */
+  /** Whether a fault was active in [from, to]. */
   disturbed(from: number, to: number, kind?: string): boolean {
     return this.disturbances.some(
       each => each.from <= to && each.to >= from && (kind === undefined || each.kind === kind),
     )
   }
 
-  /** True if the engine of an attempt, or its worker, was lost between the two instants. */
+  /** Whether the engine exited or a worker was lost in [from, to]. */
   lostBetween(from: number, to: number): boolean {
     return this.lossesBetween(from, to) > 0
   }

@@ -1,6 +1,6 @@
 /**
- * Hunts for known bugs of all kinds: in a node, in the engines of a mesh, in the explorer of replication. A hunt runs seed
- * after seed until a checker finds the bug; several hunts, each with its own seeds, show how many that takes.
+ * Mutation testing of the standalone, mesh and replication simulators. A hunt runs consecutive seeds until a checker
+ * detects an injected bug (a mutant). Repeated hunts with different seeds measure how many seeds that takes.
  */
 
 import { writeFileSync } from 'node:fs'
@@ -13,9 +13,9 @@ import { hunt as explore, REPLICATION_MUTANTS } from './replication/mutants.ts'
 import { runSeed } from './world.ts'
 
 export interface Caught {
-  /** The number of seeds; all of them if no checker found it. */
+  /** Number of seeds that ran until the mutant was detected or the limit was reached. */
   readonly seeds: number
-  /** The checker's message. */
+  /** The message of the checker that detected the mutant, if any. */
   readonly by: string | undefined
 }
 
@@ -29,13 +29,13 @@ export interface Quarry {
 interface Hunted {
   readonly quarry: Quarry
   readonly hunts: readonly Caught[]
-  /** Undefined: a hunt did not find it. */
+  /** Median number of seeds until detection, or undefined if any hunt missed the mutant. */
   readonly median: number | undefined
 }
 
 type HuntOptions = Pick<Options, 'minutes' | 'isMesh' | 'nodes' | 'mutant'>
 
-/** All known bugs, or those of meshes, or those with these names. */
+/** Returns the mutants that the command-line options select. */
 export function quarries({ minutes, isMesh, nodes, mutant }: HuntOptions): Quarry[] {
   const simulated =
     (kind: Quarry['kind'], runner: Runner) =>
@@ -68,7 +68,7 @@ export function quarries({ minutes, isMesh, nodes, mutant }: HuntOptions): Quarr
   return names === undefined ? all : all.filter(({ name }) => names.includes(name))
 }
 
-/** Hunts begin so far apart that they share no seed. */
+/** Hunts one mutant `count` times, with disjoint seed ranges. */
 export async function hunted(quarry: Quarry, first: number, seeds: number, count: number): Promise<Hunted> {
   const hunts: Caught[] = []
   for (let i = 0; i < count; i++) hunts.push(await quarry.hunt(first + i * seeds, seeds))
@@ -77,7 +77,7 @@ export async function hunted(quarry: Quarry, first: number, seeds: number, count
   return { quarry, hunts, median: isFound ? sorted[Math.floor(sorted.length / 2)] : undefined }
 }
 
-/** True if all were found. */
+/** Hunts every selected mutant. Returns true if all were detected. */
 export async function huntAll(options: Options): Promise<boolean> {
   const { seed, seeds, hunts: count, minutes, json } = options
   const all = quarries(options)

@@ -1,4 +1,4 @@
-/** A process that runs seeds for another one (jobs.ts), with the options of the same command line. */
+/** Entry point of a child process that runs seeds for jobs.ts. It receives the parent's command-line arguments. */
 
 import { readOptions } from './command-line.ts'
 import { type Ask, runJob, type Said } from './jobs.ts'
@@ -9,5 +9,5 @@ const runner = runnerOf(readOptions(process.argv.slice(2)))
 process.on('message', (job: Ask) => {
   runJob(job, runner).then((said: Said) => process.send?.(said))
 })
-// The parent process has ended, in whatever way.
+// Exit when the parent process exits.
 process.on('disconnect', () => process.exit(1))

@@ -1,7 +1,7 @@
 /**
- * Runs seeds one after the other in this process, or spread over several; results come in the order of the seeds either way.
- * Processes rather than threads, as a mutant patches code that all threads share, and as a run that hangs or dies then
- * affects no others. They end when this process does, as the channel to it closes.
+ * Runs seeds in this process or in a pool of child processes, and yields the results in seed order. Separate processes
+ * keep a mutant's patches, a hang or a crash from affecting other seeds. The children exit when their IPC channel
+ * closes.
  */
 
 import { type ChildProcess, fork } from 'node:child_process'
@@ -11,11 +11,11 @@ import type { SeedResult, SeedRunner } from './seed-runner.ts'
 
 export interface Job {
   readonly seed: number
-  /** A repetition, for comparison. */
+  /** Whether this is the second run of the seed, which checks determinism. */
   readonly isAgain: boolean
 }
 
-/** Jobs for each process that are under way or wait for the report of an earlier one, so that a long one holds up few others. */
+/** Maximum unreported jobs per process. Running ahead keeps the other processes busy during a slow seed. */
 const AHEAD = 32
 
 interface JobOptions {
@@ -57,7 +57,7 @@ export async function runJob(job: Job, runner: SeedRunner): Promise<SeedResult> 
   }
 }
 
-/** The messages to and from a process. */
+/** The IPC messages to and from a child process. */
 export type Ask = Job
 export type Said = SeedResult
 
@@ -68,7 +68,7 @@ interface Waiting {
 
 interface Process {
   readonly child: ChildProcess
-  /** The current job; undefined if it has none. */
+  /** The running job, or undefined if the process is idle. */
   current: Waiting | undefined
   watchdog?: NodeJS.Timeout
 }
@@ -88,7 +88,7 @@ class Pool {
     for (const signal of SIGNALS) process.once(signal, this.#stopped)
   }
 
-  /** Never rejects: if the process died, the result says so. */
+  /** Never rejects. If the child process dies, the result is marked inconclusive. */
   run(job: Job): Promise<SeedResult> {
     return new Promise(done => {
       this.#waiting.push({ job, done })
@@ -120,7 +120,7 @@ class Pool {
 
   #start(): Process {
     const child = fork(join(import.meta.dirname, 'job-process.ts'), this.#args, {
-      // Results have values that JSON lacks.
+      // Results contain values that JSON cannot represent.
       serialization: 'advanced',
     })
     const one: Process = { child, current: undefined }
@@ -139,12 +139,12 @@ class Pool {
         unfinished(one.current?.job, `the process that ran it ended: ${signal ?? `exit code ${code}`}`),
       )
     })
-    // The process ended during a message: its exit event reports that.
+    // Sending fails if the child has died. The exit handler reports that.
     child.on('error', () => {})
     return one
   }
 
-  /** Ctrl-C: ends all processes. */
+  /** Kills all children on a signal such as Ctrl-C, and then raises the signal again. */
   readonly #stopped = (signal: NodeJS.Signals): void => {
     this.end()
     process.kill(process.pid, signal)

@@ -1,6 +1,6 @@
 /**
- * The simulator's command line: `npm run sim -- --seed 7`. It prints the seed and the options before anything else,
- * and how to replay when something is found; the same options give the same run, hash for hash.
+ * The simulator's entry point: `npm run sim -- --seed 7`. It prints the seed and options first, and a replay command
+ * for each failure. The same options always produce the same trace hash.
  */
 
 import { type Options, readOptions, USAGE } from './command-line.ts'

@@ -1,9 +1,9 @@
 /**
- * SimulatedNetwork: the Network port of one simulated process, on a host of a SimulatedSwitch. It lives and dies with the
- * process: a dead one gets no events, and a stopped one gets all of them, in order, when it goes on.
+ * The Network port of one simulated process. A dead process receives no events. A paused process receives all its
+ * events in order when it resumes.
  *
- * It is the machine's user space: its state changes only in events of the process. The lower layers (packets, loss, resets,
- * silence) are in network/.
+ * This class models user space, so its state changes only while the process runs. Packets, loss, resets and timeouts
+ * are modelled in `network/`.
  */
 
 import { invariant } from '../src/errors.ts'
@@ -18,12 +18,15 @@ import { KIND } from './trace.ts'
 export interface NetworkOptions {
   /** This node's id. */
   readonly self: string
-  /** Only nodes with the same one are admitted. Default: ''. */
+  /** Only nodes with the same secret can connect. Default: ''. */
   readonly secret?: string
-  /** False: it dials, and can't be dialled. Default: true. */
+  /** Whether the node accepts inbound connections. Default: true. */
   readonly listens?: boolean
   readonly frameBytesMax?: Readonly<Record<Plane, number>>
-  /** Bytes in flight per peer; at least twice the longest frame, as credit is returned in halves. */
+  /**
+   * Flow-control window per peer. It must hold two maximum-size frames, because credit is returned half a window at a
+   * time.
+   */
   readonly creditBytes?: Readonly<Record<Plane, number>>
 }
 
@@ -42,11 +45,11 @@ export class SimulatedNetwork implements Network, DiallerHolder {
   #events: NetworkEvents | undefined
   #state: 'new' | 'up' | 'over' = 'new'
   readonly #diallers = new Map<string, Dialler>()
-  /** The open ends, by peer. */
+  /** Open sockets by peer ID. */
   readonly #ends = new Map<string, Socket>()
-  /** Ends dialled by others that are not open yet. */
+  /** Inbound sockets whose handshake has not finished. */
   readonly #opening = new Set<Socket>()
-  /** Peers of connections that a call has ended, until that is reported. */
+  /** Sockets closed by `disconnect()` whose `disconnected` event is still pending, by peer ID. */
   readonly #farewells = new Map<string, Socket>()
 
   constructor(host: SimulatedHost, process: SimulatedProcess, options: NetworkOptions) {
@@ -131,10 +134,10 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     return this.#soon(() => {})
   }
 
-  // For the diallers.
+  // --- called by diallers
 
   meet(far: HostedNetwork, address: string): Socket {
-    // Both may have dialled at once: the second one finds the connection of the first, also before its other end does.
+    // If both sides dial concurrently, the second reuses the first connection, even if one end is still opening.
     for (const end of [this.#ends.get(far.self), far.endWith(this.self)?.other]) {
       const stands = end !== undefined && end.state !== 'closed' && end.other.state !== 'closed'
       if (stands && end.holder === this && end.other.holder === far) return end
@@ -154,7 +157,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#events?.dialFailed(address, why)
   }
 
-  // For the peers, and for this side's own ends.
+  // --- called by peers and by this network's sockets
 
   expect(end: Socket): void {
     this.#opening.add(end)
@@ -179,7 +182,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
   }
 
   lost(end: Socket, why: DisconnectReason): void {
-    // A connection that never opened was not reported here.
+    // A socket that never opened had no `connected` event, so it needs no `disconnected` event.
     if (this.#opening.delete(end)) end.close(true)
     else this.#drop(end, why)
   }
@@ -189,7 +192,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     const old = this.#ends.get(peer)
     if (old !== undefined) this.#drop(old, 'reset')
     this.#sayFarewell(peer)
-    // The listener of that event may have stopped the network.
+    // A `disconnected` listener may have stopped the network.
     if (this.#state !== 'up') {
       end.close(true)
       return
@@ -232,7 +235,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     for (const other of others) other.becomeGhost()
   }
 
-  /** No further events, and no further connections. */
+  /** Stops all events and closes every connection. */
   #end(tell: boolean): void {
     this.#state = 'over'
     this.#events = undefined

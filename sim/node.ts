@@ -1,6 +1,6 @@
 /**
- * A simulated node: the real engine, one life after the other, on one simulated disk. A crash drops the engine like a kill:
- * none of its timers fires and none of its promises settles any more, and its disk loses unsynced data.
+ * A simulated standalone node that runs successive incarnations of the real engine on one simulated disk. After a
+ * crash, the engine's timers never fire, its promises never settle, and the disk may lose unsynced data.
  */
 
 import type { EngineOptions } from '../src/engine/config.ts'
@@ -34,14 +34,14 @@ export class SimulatedNode {
   readonly #hook: StoreHook
   engine: Engine | undefined
   process: SimulatedProcess | undefined
-  /** The reason why the engine may die now; any other death is a fault. */
+  /** Set by a fault that is expected to stop the engine. Any other engine failure is a violation. */
   mayDie: string | undefined
   #boot: Boot | undefined
   #endOutage: (() => void) | undefined
   #ready = false
-  /** Restarts by itself, as under a service manager. */
+  /** Whether the node restarts automatically, as under a service manager. */
   restarts = true
-  /** It died without a reason: the run can't go on. */
+  /** Whether the engine died unexpectedly, which ends the simulation. */
   isLost = false
   #restartSoon = false
 
@@ -126,7 +126,7 @@ export class SimulatedNode {
     this.#restart()
   }
 
-  /** The keys whose torn writes the layers above must tolerate. */
+  /** Whether a write to this key may be torn. The engine must tolerate torn journal writes. */
   static mayTear(key: Uint8Array): boolean {
     return key[0] === JOURNAL
   }
@@ -136,7 +136,7 @@ export class SimulatedNode {
     const { trace, history } = this.#ports
     const why = error instanceof Error ? error.message : String(error)
     trace.note(`the engine died: ${why}`)
-    // A start needs a little space; without it the engine reports that, and is started again like after any other failure.
+    // Startup needs some disk space. Failing with STORE_FULL is expected, and the node is restarted.
     const noSpaceToStart = !this.#ready && isCarillonError(error, 'STORE_FULL')
     if (noSpaceToStart) history.count('starts without space')
     else if (this.mayDie === undefined) {
@@ -152,7 +152,7 @@ export class SimulatedNode {
     this.#restart()
   }
 
-  /** Stops in an orderly way; resolves when that is done. */
+  /** Shuts the engine down gracefully. */
   async stop(graceMs: number): Promise<void> {
     const { engine } = this
     if (engine === undefined) return
@@ -168,7 +168,7 @@ export class SimulatedNode {
     }
     this.#ready = false
     this.#endOutage ??= history.disturb('down')
-    // Messages that the process had sent are in the kernel; later ones are lost.
+    // Messages that were already sent are in the kernel's buffers, and can still arrive.
     this.process?.die()
     disk.crash(options)
     this.engine = undefined

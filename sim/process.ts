@@ -1,7 +1,8 @@
 /**
- * One life of a simulated process: its clock and its disk as that process sees them. When the process dies none of its
- * timers fires and none of its promises settles any more. While it is stopped (SIGSTOP, a long garbage collection, a virtual
- * machine that is moved) all its events wait, in order; while its machine is busy they are late, in order.
+ * One incarnation of a simulated process, with its own view of the clock and the disk. After the process dies, its
+ * timers never fire and its promises never settle. While it is paused (SIGSTOP, a long garbage collection, a VM
+ * migration), its events are queued. While its machine is busy, its events are delayed. Event order is always
+ * preserved.
  */
 
 import type { Clock, Timer } from '../src/ports/clock.ts'
@@ -20,19 +21,19 @@ export class SimulatedProcess {
   #stopped = false
   #waiting: Array<() => void> = []
   readonly #virtual: VirtualClock
-  /** The present delay of its events. */
+  /** Delay that is currently added to every event. */
   #lagMs = 0
-  /** Delayed events: each due instant takes the first of these. */
+  /** Delayed events. Each timer delivers the oldest one, which preserves their order. */
   readonly #late: Array<() => void> = []
   #lateUntil = Number.NEGATIVE_INFINITY
   #mourners: Array<(powerCut: boolean) => void> = []
   /** Timers that were active when the process ended. */
   timersAtEnd = 0
-  /** How long its machine was suspended: the process's monotonic clock and timers leave that out, as on Linux. */
+  /** Total time for which the machine was suspended. As on Linux, the monotonic clock and timers exclude it. */
   #sleptMs = 0
   #asleepSince: number | undefined
 
-  /** With `jitter`, its timers fire up to a millisecond early and two late, as Node's do. */
+  /** With `jitter`, timers fire up to 1 ms early or 2 ms late, as in Node.js. */
   constructor(clock: VirtualClock, trace: Trace, jitter?: Random) {
     this.trace = trace
     this.#virtual = clock
@@ -47,7 +48,7 @@ export class SimulatedProcess {
     return this.#stopped
   }
 
-  /** No further events for the process. With `powerCut` its machine is gone, too, and resets no connections. */
+  /** Kills the process. With `powerCut`, its host also goes down and does not reset its connections. */
   die(powerCut = false): void {
     if (this.#dead) return
     this.timersAtEnd = this.clock.pending
@@ -58,12 +59,12 @@ export class SimulatedProcess {
     for (const mourner of this.#mourners.splice(0)) mourner(powerCut)
   }
 
-  /** For objects outside the process: called when it dies. */
+  /** Registers a listener that is called when the process dies. */
   onDeath(mourner: (powerCut: boolean) => void): void {
     this.#mourners.push(mourner)
   }
 
-  /** Holds back the events for the process, or lets them continue. */
+  /** Pauses or resumes the delivery of events. */
   stop(stopped: boolean): void {
     this.#stopped = stopped
     if (stopped) return
@@ -72,7 +73,7 @@ export class SimulatedProcess {
     for (const callback of waiting) this.clock.defer(callback)
   }
 
-  /** Its machine is suspended, or wakes up: like a stop that the monotonic clock does not show. */
+  /** Suspends or wakes the machine. Unlike a pause, a suspension also stops the monotonic clock. */
   suspend(suspended: boolean): void {
     const now = this.#virtual.monotonic()
     if (suspended) this.#asleepSince = now
@@ -88,21 +89,21 @@ export class SimulatedProcess {
   }
 
   /**
-   * Its machine is busy: from now on all events for the process (frames, timers, ends of writes) are late by this, in order.
-   * 0: earlier events keep their delay, and new ones come after them.
+   * Simulates a busy machine by delaying all further events (frames, timers, disk completions) by `ms`. After a reset
+   * to 0, new events still wait for those already delayed.
    */
   lag(ms: number): void {
     this.#lagMs = ms
   }
 
-  /** An event for the process: now, later, or never. */
+  /** Runs a callback in the process, subject to any lag or pause. Drops the callback if the process is dead. */
   deliver(callback: () => void): void {
     if (this.#dead) return
     if (this.#lagMs > 0 || this.#late.length > 0) this.#deliverLate(callback)
     else this.deliverNow(callback)
   }
 
-  /** For callbacks that the process deferred to its next turn. */
+  /** Like `deliver`, but without lag. Used for callbacks that the process itself deferred. */
   deliverNow(callback: () => void): void {
     if (this.#dead) return
     if (this.#stopped) this.#waiting.push(callback)
@@ -119,7 +120,7 @@ export class SimulatedProcess {
     })
   }
 
-  /** An outside promise as the process sees it. */
+  /** Wraps an external promise so that it settles as an event of this process. */
   seen<T>(promise: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       promise.then(
@@ -142,7 +143,7 @@ class ProcessClock implements Clock {
     this.#process = process
   }
 
-  /** Active timers: after an orderly stop there are none. */
+  /** Number of active timers. It must be 0 after a graceful shutdown. */
   get pending(): number {
     return this.#timers.size
   }
@@ -151,7 +152,7 @@ class ProcessClock implements Clock {
     return this.#clock.now()
   }
 
-  /** As on Linux: it stands still while the machine is suspended. */
+  /** As on Linux, the monotonic clock does not advance while the machine is suspended. */
   monotonic(): number {
     return this.#clock.monotonic() - this.#process.sleptMs
   }
@@ -208,7 +209,7 @@ class ProcessClock implements Clock {
 /** Wraps the store of a process, for mutants and slow disks. */
 export type StoreHook = (store: Store) => Store
 
-/** The store as its process sees it; every call is in the trace. */
+/** Wraps a store so that its results arrive as events of the process, and its writes are recorded in the trace. */
 export class ProcessStore implements Store {
   readonly durable: boolean
   readonly #store: Store

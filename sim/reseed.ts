@@ -1,6 +1,7 @@
 /**
- * Finds new seeds for the kept scenarios whose bug is no longer found with theirs: `node sim/reseed.ts [NAME...]`. A change of what nodes say
- * to each other moves all that is left to chance. A seed will do if the scenario passes, and fails by the word of its judge with its bug.
+ * Finds new seeds for regression scenarios that no longer expose their bug: `node sim/reseed.ts [NAME...]`. This can be
+ * necessary after a protocol change shifts the timing. A seed qualifies if the scenario passes without its mutant, and
+ * fails the expected checker with it.
  */
 
 import { readdirSync } from 'node:fs'
@@ -25,7 +26,7 @@ async function isGood(scenario: Scenario): Promise<boolean> {
   return (await judgesOf(scenario, undefined)).length === 0
 }
 
-/** The seed of the file first, then from 1 on. */
+/** Tries the scenario's current seed first, and then counts up from 1. */
 async function seedOf(scenario: Scenario): Promise<number | undefined> {
   for (let i = 0; i <= TRIES_MAX; i++) {
     const seed = i === 0 ? scenario.seed : i

@@ -1,4 +1,7 @@
-/** What the run of a node and that of a mesh have in common: the trace, the known bug, what is counted, and the judges at the end. */
+/**
+ * The driver shared by standalone and mesh simulations. It sets up the trace and the mutant, runs the simulation, and
+ * collects the checkers' results.
+ */
 
 import type { Random } from '../src/ports/random.ts'
 import { distinctFailures, type Failure, type FailureKind } from './failures.ts'
@@ -14,10 +17,10 @@ export interface RunOptions {
   readonly seed: number
   /** Virtual minutes with faults. */
   readonly minutes: number
-  /** A known bug in every engine. */
+  /** A bug to inject into every engine. */
   readonly mutant?: Mutant | undefined
   readonly traceFile?: string | undefined
-  /** The result has a recording. */
+  /** Whether to include a recording for the timeline viewer in the result. */
   readonly recorded?: boolean | undefined
   readonly verbose?: boolean | undefined
 }
@@ -27,10 +30,10 @@ export class RunHistory {
   /** Violations that were found during the run. */
   readonly faults: string[] = []
   readonly counters: Record<string, number> = {}
-  /** Faults are off from then on. */
+  /** When fault injection ended. */
   healedAt = Number.POSITIVE_INFINITY
   endedAt = Number.POSITIVE_INFINITY
-  /** Timers that were left after an orderly stop. */
+  /** Number of timers still active after a graceful shutdown. */
   timersLeft = 0
 
   constructor(clock: VirtualClock) {
@@ -49,7 +52,7 @@ export class RunHistory {
     this.counters[name] = Math.max(this.counters[name] ?? 0, value)
   }
 
-  /** The simulation itself, or a node, broke a rule. */
+  /** Records a violation by a node or by the simulator itself. */
   fault(text: string): void {
     this.faults.push(text)
   }
@@ -57,18 +60,18 @@ export class RunHistory {
 
 export interface World {
   run(): Promise<void>
-  /** Tells each violation, with the name of its checker. */
+  /** Runs all checkers, and calls `fail` for each violation. */
   judge(fail: (checker: string, text: string, kind?: FailureKind) => void): void
-  /** A sentence about the missing work of a run that did too little to prove anything. */
+  /** Returns an explanation if the simulation did too little work to be meaningful. */
   tooLittleWork(): string | undefined
   recording(): Recording
 }
 
-/** Most violations of one checker that are told. */
+/** Maximum number of violations reported per checker. */
 const TOLD_MAX = 5
 const ABORTED = 'the simulation itself failed'
 
-/** `random` is the known bug's. */
+/** Runs and checks one simulation. Only the mutant uses `random`. */
 export async function runWorld(
   options: RunOptions,
   history: RunHistory,
@@ -92,7 +95,7 @@ export async function runWorld(
   mutant?.undo()
   trace.close()
   const faults = [...history.faults]
-  // A run that did not end properly has failed already; there is nothing to judge.
+  // Skip the checkers if the simulation was aborted, because it has already failed.
   const violations: Failure[] = []
   if (Number.isFinite(history.endedAt))
     world.judge((checker, text, kind = 'safety') => violations.push({ kind, checker, text }))

@@ -1,4 +1,7 @@
-/** The runner of a seed, from the options: one node with its users, or a mesh. It is the same in each process that runs seeds. */
+/**
+ * Creates the seed runner that the options select: standalone, mesh or scenario. Every child process builds the same
+ * runner.
+ */
 
 import type { Options } from './command-line.ts'
 import { meshBug } from './mesh/old-bugs.ts'
@@ -14,7 +17,6 @@ export function runnerOf(options: Options): SeedRunner {
   return options.isMesh ? meshRunner(options) : nodeRunner(options)
 }
 
-/** A mesh from a scenario file. */
 function scenarioRunner(options: Options, { file, said }: NonNullable<Options['scenario']>): SeedRunner {
   const { minutes, mutant: name } = options
   const mutant = meshBug(name)
@@ -30,7 +32,6 @@ function scenarioRunner(options: Options, { file, said }: NonNullable<Options['s
   }
 }
 
-/** One node with its users and its disk. */
 function nodeRunner(options: Options): SeedRunner {
   const { minutes, mix, mutant: name } = options
   const mutant = MUTANTS.find(each => each.name === name)
@@ -45,7 +46,6 @@ function nodeRunner(options: Options): SeedRunner {
   }
 }
 
-/** A mesh of engines. */
 function meshRunner(options: Options): SeedRunner {
   const { minutes, mix, nodes, mutant: name } = options
   const mutant = meshBug(name)
@@ -69,7 +69,7 @@ function wordsOf(mutant: string | undefined): [option: string, title: string] {
   return mutant === undefined ? ['', ''] : [` --mutant ${mutant}`, `, mutant ${mutant}`]
 }
 
-/** The outputs that the options ask for. The remaining trace is that of the last seed. */
+/** Returns the output options for one seed. Only the last seed writes the trace file. */
 function lookOf(
   { trace, verbose, html, seed: first, seeds }: Options,
   seed: number,

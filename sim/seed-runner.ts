@@ -10,27 +10,27 @@ export interface SeedResult {
   /** The same faults, classified, with one entry per checker and kind. */
   readonly failures: readonly Failure[]
   readonly latest: readonly string[]
-  /** The draws of a seed, in a few words. */
+  /** A short description of the configuration that the seed chose. */
   readonly drawn?: string
   /** Counters with `max` in their names are combined by their maximum. */
   readonly counters: Readonly<Record<string, number>>
   readonly virtualMs: number
   readonly events: number
-  /** For a page, if one was requested. */
+  /** Data for the timeline viewer, if `--html` was given. */
   readonly recording?: Recording
 }
 
 export interface SeedRunner {
-  /** `isAgain`: a repetition of which only the hash is needed. */
+  /** Runs a seed. A rerun checks determinism, so only its hash is needed. */
   run(seed: number, isAgain: boolean): Promise<SeedResult>
-  /** The options that a replay needs beside the seed, each with a space before it. */
+  /** The command-line options needed to replay a seed, each with a leading space. */
   readonly options: string
-  /** The same in words, for the first line. */
+  /** A description of the options, for the first line of output. */
   readonly title: string
-  /** A failing run can be shrunk. */
+  /** Whether this runner supports `--shrink`. */
   readonly canShrink: boolean
   /** The mix that a seed uses or draws. */
   mixOf(seed: number): string
-  /** The amount of work of a seed, in a few words. */
+  /** Briefly describes how much work a seed did. */
   work(result: SeedResult): string
 }

@@ -19,7 +19,7 @@ export class SeededRandom implements Random {
     this.#a = hash32(this.seed, 1) | 0
     this.#b = hash32(this.seed, 2) | 0
     this.#c = hash32(this.seed, 3) | 0
-    this.#d = hash32(this.seed, 4) | 1 // all four 0 would stay so
+    this.#d = hash32(this.seed, 4) | 1 // An all-zero state would produce only zeros.
   }
 
   /**

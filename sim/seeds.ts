@@ -1,6 +1,6 @@
 /**
- * Runs seeds, and reports each, in their order: first the seeds and the options, then how to replay failing ones, and at the
- * end the sums. The runner runs a seed, and jobs.ts decides in which process.
+ * Runs a range of seeds and prints the report: the options, each result in seed order, replay commands for failures,
+ * and the totals.
  */
 
 import { writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import type { Recording } from './viewer/recording.ts'
 import { type PageParts, pageOf } from './viewer/write.ts'
 
-/** True if all passed. `args`: the command line, for further processes. */
+/** Returns true if all seeds passed. `args` is the command line to pass to child processes. */
 export async function runSeeds(
   options: Options,
   runner: SeedRunner,
@@ -23,7 +23,7 @@ export async function runSeeds(
   console.log(`seeds ${first} to ${first + seeds - 1}, ${title}`)
   const from = performance.now()
   const sums = new Sums()
-  /** The seed for the page: the first failing one, or the last. */
+  /** The seed to show in the timeline viewer: the first failing seed, or else the last seed. */
   let shown: Shown | undefined
   const isTwice = (seed: number): boolean => determinism || seed === first
   const all = Array.from({ length: seeds }, (_, i) => first + i)
@@ -71,7 +71,7 @@ export async function runSeeds(
   return sums.failed.length === 0
 }
 
-/** Each seed, and some of them twice. */
+/** Creates one job per seed, and a second job for each seed whose determinism is checked. */
 function jobsOf(seeds: readonly number[], isTwice: (seed: number) => boolean): Job[] {
   return seeds.flatMap(seed => {
     const once = { seed, isAgain: false }
@@ -85,7 +85,7 @@ async function nextOf(results: AsyncGenerator<SeedResult>): Promise<SeedResult> 
   return value
 }
 
-/** The sums over all seeds. */
+/** Accumulates the results of all seeds. */
 class Sums {
   readonly failed: number[] = []
   readonly failures: SeedFailure[] = []
@@ -103,7 +103,7 @@ class Sums {
     this.ran(result)
   }
 
-  /** Repetitions count as work, too. */
+  /** Adds a run's virtual time and events. Determinism reruns also count. */
   ran({ virtualMs, events }: Pick<SeedResult, 'virtualMs' | 'events'>): void {
     this.#virtualMs += virtualMs
     this.#events += events

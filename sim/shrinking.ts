@@ -1,6 +1,6 @@
 /**
- * The command line's `--save-scenario` and `--shrink`: writes a seed's plan to a file, or the smallest one that fails in the
- * same way.
+ * Implements `--save-scenario`, which writes a seed's plan to a file, and `--shrink`, which first minimizes a failing
+ * plan.
  */
 
 import type { Options } from './command-line.ts'
@@ -20,7 +20,7 @@ export async function saveScenario(options: Options, file: string): Promise<numb
   return 0
 }
 
-/** Resolves with the exit code: 1 if nothing fails, so that there is nothing to shrink. */
+/** Resolves with the exit code, which is 1 if the scenario passes and so cannot be shrunk. */
 export async function shrinkTo(options: Options, file: string): Promise<number> {
   const scenario = scenarioToRun(options)
   const { mutant: name, tries: triesMax } = options

@@ -1,12 +1,13 @@
 /**
- * SimulatedStore: the Store port on a SimulatedDisk, which outlives the store as a disk outlives a process. Time
- * is the virtual clock's and chance the seed's, so that a run replays.
+ * The Store port on a SimulatedDisk, which survives process crashes. Virtual time and seeded randomness make it
+ * deterministic.
  *
- * The disk shows every write as soon as it has happened, and keeps what would undo the unsynced ones. A power cut
- * undoes a random number of them, newest first. Writes that were still under way may or may not have happened,
- * synced ones too. After a crash the old store is dead: what was called on it never resolves.
+ * Completed writes are visible immediately, and the disk keeps an undo log of the unsynced ones. A power failure
+ * reverts a random number of those, newest first. Any write in flight during a crash may or may not be applied. After a
+ * crash, calls on the old store never settle.
  *
- * It is never kinder than LevelDB: a batch that met a full disk may show up after all once the store was reopened.
+ * The store guarantees no more than LevelDB does. For example, a batch that failed on a full disk may appear after the
+ * store is reopened.
  */
 
 import { CarillonError, type ErrorCode, invariant } from '../src/errors.ts'
@@ -19,23 +20,24 @@ import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../sr
 export interface SimulatedDiskOptions {
   /** How long a call takes, in milliseconds. Default: {@link diskLatency}. */
   readonly latencyMs?: (call: 'open' | 'read' | 'write' | 'sync', bytes: number, random: Random) => number
-  /** What `space` reports; both may be set later. Default: Infinity. */
+  /** The sizes that `space()` reports. Both can be changed later. Default: Infinity. */
   readonly freeBytes?: number
   readonly totalBytes?: number
 }
 
 export interface CrashOptions {
-  /** False: only the process died (kill -9), and what it wrote is still in the page cache. Default: true. */
+  /** If false, only the process dies (kill -9), and its unsynced writes survive in the page cache. Default: true. */
   readonly powerCut?: boolean
   /**
-   * The last put of the newest unsynced write that survived is cut short or garbled. LevelDB's own checksums
-   * promise that this does not happen: it is for the checksums of the layers above. A function says which keys may
-   * be torn. Default: false.
+   * Truncates or corrupts the last put of the newest surviving unsynced write. LevelDB's checksums prevent this, so the
+   * option tests the checksums of the higher layers. Pass a function to select which keys may be torn. Default: false.
    */
   readonly tear?: boolean | ((key: Uint8Array) => boolean)
 }
 
-/** An SSD: reads some 20 us, writes 50 us, syncs 0.2 to 1 ms and now and then 20 ms, 500 MB/s. */
+/**
+ * Models a 500 MB/s SSD. Reads take about 20 us, writes 50 us, and syncs 0.2 to 1 ms with rare spikes of up to 20 ms.
+ */
 export function diskLatency(call: 'open' | 'read' | 'write' | 'sync', bytes: number, random: Random): number {
   const transferMs = bytes / 500_000
   const float = random.float()
@@ -45,13 +47,13 @@ export function diskLatency(call: 'open' | 'read' | 'write' | 'sync', bytes: num
   return transferMs + (float < 0.005 ? 5 + 3000 * float : 0.2 + 0.8 * float)
 }
 
-/** What it takes to take a write back: the keys in the order they were changed, with the values before. */
+/** The undo record of a write: the changed keys in order, with their previous values. */
 type Undo = Array<[key: string, before: Uint8Array | undefined]>
 
 interface Pending {
   readonly sync: boolean
   readonly bytes: number
-  /** The atomic parts; asked for only when the write happens. */
+  /** Returns the write's atomic batches. It is called only when the write executes. */
   readonly parts: () => Array<readonly StoreOp[]>
   readonly resolve: () => void
   readonly reject: (error: CarillonError) => void
@@ -63,18 +65,18 @@ export class SimulatedDisk {
   readonly latencyMs: (call: 'open' | 'read' | 'write' | 'sync', bytes: number) => number
   freeBytes: number
   totalBytes: number
-  /** Cursors that were made. */
+  /** Number of cursors created. */
   cursorCount = 0
-  /** Writes and synced writes that succeeded. */
+  /** Number of successful writes. `syncCount` counts the synced ones. */
   writeCount = 0
   syncCount = 0
   readonly #map = new OrderedMap<Uint8Array>()
-  /** Oldest first. */
+  /** Undo records of the unsynced writes, oldest first. */
   #unsynced: Undo[] = []
   #holder: SimulatedStore | undefined
   #full = false
   #failNextSync = false
-  /** The batch that met a full disk. */
+  /** The batch that failed because the disk was full. It may still appear after a reopen. */
   #doubtful: Array<readonly StoreOp[]> = []
 
   constructor(ports: { readonly clock: Clock; readonly random: Random }, options: SimulatedDiskOptions = {}) {
@@ -86,7 +88,7 @@ export class SimulatedDisk {
     this.totalBytes = options.totalBytes ?? Infinity
   }
 
-  /** How many unsynced atomic writes a power cut could take back now. */
+  /** Number of atomic writes that a power failure could revert now. */
   get unsyncedCount(): number {
     return this.#unsynced.length
   }
@@ -95,17 +97,17 @@ export class SimulatedDisk {
     return this.#full
   }
 
-  /** From now on there is no space (`true`), or there is again. */
+  /** Sets whether the disk is full. */
   full(full: boolean): void {
     this.#full = full
   }
 
-  /** The next synced write fails with `STORE_FAILED`; whether it happened is a coin. */
+  /** Makes the next synced write fail with `STORE_FAILED`. The write is still applied half of the time. */
   failNextSync(fails = true): void {
     this.#failNextSync = fails
   }
 
-  /** Flips one random bit of the value under the key, without a sound. False: there is no such bit. */
+  /** Silently flips a random bit of the key's value. Returns false if the value is missing or empty. */
   flipBit(key: Uint8Array): boolean {
     const value = this.#map.get(toLatin1(key))
     if (value === undefined || value.length === 0) return false
@@ -116,17 +118,17 @@ export class SimulatedDisk {
     return true
   }
 
-  /** The process that has the disk dies. The next store may open it at once. */
+  /** Crashes the process that has the disk open. Another store can open the disk immediately. */
   crash(options: CrashOptions = {}): void {
     const underWay = this.#holder?.die() ?? []
     this.#holder = undefined
-    // A part of them, in order, got as far as the page cache.
+    // A random prefix of the writes in flight reached the page cache.
     const parts = underWay.flatMap(pending => pending.parts())
     for (const part of parts.slice(0, this.#below(parts.length + 1))) this.#apply(part)
     const powerCut = options.powerCut ?? true
     if (powerCut) {
       const survivors = this.#below(this.#unsynced.length + 1)
-      // The batch that met a full disk came after all of these.
+      // The batch that failed on a full disk is newer than these writes, so it cannot survive without them.
       if (survivors < this.#unsynced.length) this.#doubtful = []
       while (this.#unsynced.length > survivors) this.#undoNewest()
     }
@@ -134,7 +136,7 @@ export class SimulatedDisk {
     if (powerCut) this.#unsynced = []
   }
 
-  /** For the store. */
+  /** Locks the disk for a store that is opening. */
   attach(store: SimulatedStore): void {
     if (this.#holder !== undefined) {
       throw new CarillonError('STORE_LOCKED', 'another store has this simulated disk')
@@ -146,7 +148,7 @@ export class SimulatedDisk {
     if (this.#holder === store) this.#holder = undefined
   }
 
-  /** Carries a write out, or says why it failed. */
+  /** Executes a write. Returns the error if it fails. */
   carryOut(parts: Array<readonly StoreOp[]>, sync: boolean): CarillonError | undefined {
     if (this.#full) {
       this.#doubtful = parts.map(part => part.map(copied))
@@ -166,7 +168,7 @@ export class SimulatedDisk {
     return undefined
   }
 
-  /** What a reopen finds: the batch that met the full disk, or not. */
+  /** Called on open. Applies the batch that failed on a full disk half of the time. */
   recover(): void {
     if (this.random.float() < 0.5) for (const part of this.#doubtful) this.#apply(part)
     this.#doubtful = []
@@ -220,7 +222,7 @@ export class SimulatedStore implements Store {
   #queue: Pending[] = []
   #failure: CarillonError | undefined
   #idle: Array<() => void> = []
-  /** Of the cursors that are open. */
+  /** Snapshots held by open cursors. */
   readonly #snapshots = new Set<OrderedMapSnapshot<Uint8Array>>()
 
   constructor(disk: SimulatedDisk) {
@@ -246,7 +248,7 @@ export class SimulatedStore implements Store {
   }
 
   clear(range: KeyRange): Promise<void> {
-    // Not atomic: each key is a part of its own.
+    // Clearing is not atomic, so each key is deleted in a separate batch.
     return this.#enqueue(false, 0, () => {
       const snapshot = this.#disk.snapshot()
       const entries = snapshot.ascending(toLatin1(range.gte), toLatin1(range.lt), Infinity)
@@ -272,7 +274,7 @@ export class SimulatedStore implements Store {
     const { reverse = false, values = true } = options
     let gte = toLatin1(options.gte)
     let lt = toLatin1(options.lt)
-    // A database reads each page as of its own instant: every second cursor does so, too.
+    // Database backends read each page from a fresh snapshot. Every second cursor imitates that.
     const isLive = this.#disk.cursorCount++ % 2 === 1
     const snapshot = this.#disk.snapshot()
     if (this.#state === 'dead') snapshot.close()
@@ -328,7 +330,7 @@ export class SimulatedStore implements Store {
     this.#disk.detach(this)
   }
 
-  /** For the disk: the process is gone. Returns what was under way. */
+  /** Called by the disk when the process crashes. Returns the writes that were in flight. */
   die(): Pending[] {
     this.#state = 'dead'
     const underWay = this.#failure === undefined ? this.#queue : []
@@ -357,7 +359,7 @@ export class SimulatedStore implements Store {
     })
   }
 
-  /** One write is under way at a time: the head of the queue. */
+  /** Starts the write at the head of the queue. Writes execute one at a time. */
   #startNext(): void {
     const head = this.#queue[0]
     if (head === undefined) {
@@ -379,7 +381,7 @@ export class SimulatedStore implements Store {
     return new Promise(resolve => this.#idle.push(resolve))
   }
 
-  /** Resolves when the call's time is over; never, if the process died before. */
+  /** Resolves after the operation's latency, or never if the process dies first. */
   #after(call: 'open' | 'read', bytes: number): Promise<void> {
     if (this.#state === 'dead') return never()
     return new Promise(resolve => {
@@ -390,7 +392,7 @@ export class SimulatedStore implements Store {
   }
 }
 
-/** The caller may reuse its buffers once it has been told that the write failed. */
+/** Copies an operation, because the caller may reuse its buffers after the write fails. */
 function copied(op: StoreOp): StoreOp {
   const key = new Uint8Array(op.key)
   return op.type === 'put' ? { type: 'put', key, value: new Uint8Array(op.value) } : { type: 'del', key }

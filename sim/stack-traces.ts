@@ -1,17 +1,17 @@
 /**
- * Errors cross the simulated channels with their stacks, so a run would depend on the folder of the sources, on the program
- * that started it, and on each added line of a file. While a seed runs, expected errors have no frames: refusals of
- * Carillon, and errors of simulated handlers. Stacks of all others name files without folders, and end at the virtual clock.
+ * Makes stack traces deterministic. Errors cross the simulated channels with their stacks, so a simulation would
+ * otherwise depend on source paths, line numbers and the calling program. Expected errors (CarillonError and errors of
+ * simulated handlers) get no frames. Other stacks omit directories and end at the virtual clock.
  */
 
 import { basename } from 'node:path'
 
 const FRAMES_MAX = 20
-/** Node's frames depend on how the clock waits. */
+/** Stacks are truncated at these frames, which vary with how the virtual clock yields. */
 const DRIVERS = /\/sim\/virtual-clock\.ts$|^node:internal\/process\//
 const SIMULATOR = /(?<!test)[\\/]sim[\\/]/
 
-/** Makes stacks the same for every run of a seed; the returned function undoes it. */
+/** Installs the deterministic stack formatter. Returns a function that restores the original. */
 export function portableStacks(): () => void {
   const { prepareStackTrace, stackTraceLimit } = Error
   Error.stackTraceLimit = FRAMES_MAX

@@ -1,12 +1,12 @@
 /**
- * The trace of a run: a hash over all events in order (timers, frames, writes, handlers, faults), and the latest of them as
- * text. Two runs with the same hash are equal; if a repetition has another hash, something does not go through the ports.
+ * The trace of a simulation: a hash of all events in order (timers, frames, writes, handlers, faults), and the latest
+ * events as text. If two runs of a seed have different hashes, some code is bypassing the simulated ports.
  */
 
 import { closeSync, openSync, writeSync } from 'node:fs'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The latest lines that are kept for a report. */
+/** Number of recent lines retained for a failure report. */
 const LINES_MAX = 120
 
 export interface TraceNote {
@@ -18,7 +18,7 @@ interface Line extends TraceNote {
   readonly wall: number
 }
 
-/** The text is made on demand, as most lines are never read. */
+/** Lines are formatted on demand, because most are never read. */
 function shown({ at, wall, text }: Line): string {
   return `${at.toFixed(3).padStart(12)} ${new Date(wall).toISOString()} ${text}`
 }
@@ -39,7 +39,7 @@ export class Trace {
     options: {
       readonly file?: string | undefined
       readonly verbose?: boolean
-      /** All notes are kept, not only the latest. */
+      /** Whether to retain all notes instead of only the latest. */
       readonly keepsNotes?: boolean
     },
   ) {
@@ -49,7 +49,7 @@ export class Trace {
     this.#keepsNotes = options.keepsNotes === true
   }
 
-  /** An event that matters only to the hash. */
+  /** Adds an event to the hash without logging it. */
   mark(kind: number, value: number): void {
     this.events++
     this.#mix(kind)
@@ -70,7 +70,7 @@ export class Trace {
     for (; at < bytes.length; at++) this.#mix32(bytes[at] as number)
   }
 
-  /** An event for readers of a report. Its text is made at once, and only its hash kept. */
+  /** Adds an event to the hash, and logs its text for failure reports. */
   note(text: string): void {
     this.mark(1, text.length)
     for (let i = 0; i < text.length; i++) this.#mix32(text.charCodeAt(i))
@@ -99,7 +99,10 @@ export class Trace {
     this.#mix32((whole / 2 ** 32) | 0)
   }
 
-  /** FNV-1a on one half, its mirror on the other: fast, and without accidental collisions. */
+  /**
+   * Updates the low half of the hash with FNV-1a, and the high half with a rotating variant. This is fast, and makes
+   * collisions unlikely.
+   */
   #mix32(value: number): void {
     this.#low = Math.imul(this.#low ^ value, 0x01000193)
     this.#high = Math.imul((this.#high << 5) ^ (this.#high >>> 27) ^ value, 0x9e3779b1)

@@ -1,17 +1,17 @@
 /**
- * The oracle of schedules, by brute force and without any code of src. It walks minute by minute, reads each zone's wall
- * clock through Intl, and decides from the readings which local times exist once, twice or not at all. It knows the patterns
- * that the workload draws: `*` with or without a step, and numbers in the fields for second, minute and hour.
+ * A brute-force reference implementation of schedules that shares no code with `src`. It reads the local time of each
+ * minute through Intl, to find out which local times occur once, twice or never. It supports only the cron patterns
+ * that the workload generates: `*` with an optional step, and numbers in the second, minute and hour fields.
  */
 
 import type { CronSchedule, EverySchedule } from '../../src/model/task/schedule/schedule.ts'
 
 const MINUTE_MS = 60_000
 const QUARTER_MS = 15 * MINUTE_MS
-/** No change of an offset is larger. */
+/** Margin around the searched interval. No UTC offset change is larger. */
 const AROUND_MS = 3 * 3_600_000
 
-/** Instants in (after, upTo] at which the schedule fires, without regard to `max`; `offset`: the zone data to use. */
+/** Returns the schedule's occurrences in (after, upTo], ignoring `max`. `offset` supplies the time zone data. */
 export function instantsOf(
   schedule: CronSchedule | EverySchedule,
   after: number,
@@ -69,7 +69,7 @@ function matches(field: string, value: number): boolean {
   return Number(field) === value
 }
 
-/** The instants of each local minute, and the local minutes without an instant, with the length of their gap. */
+/** Maps each local minute to its timestamps, and each nonexistent local minute to the length of its DST gap. */
 function readings(
   offset: (at: number) => number,
   from: number,
@@ -95,7 +95,7 @@ function readings(
 const formats = new Map<string, Intl.DateTimeFormat>()
 const offsets = new Map<string, number>()
 
-/** Local minus UTC, from the fields of the wall clock. Offsets change on quarters of an hour only. */
+/** Returns local time minus UTC, in ms. Results are cached per quarter hour, because offsets change only then. */
 export function offsetOf(tz: string, at: number): number {
   const quarter = Math.floor(at / QUARTER_MS) * QUARTER_MS
   const key = `${tz} ${quarter}`
@@ -122,7 +122,7 @@ function readOffset(tz: string, at: number): number {
     })
     formats.set(tz, format)
   }
-  // 03/31/2024, 03:00
+  // The formatted text looks like "03/31/2024, 03:00".
   const text = format.format(at)
   const part = (from: number, to: number): number => Number(text.slice(from, to))
   return Date.UTC(part(6, 10), part(0, 2) - 1, part(3, 5), part(12, 14), part(15, 17)) - at

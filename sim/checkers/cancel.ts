@@ -1,4 +1,7 @@
-/** Nothing starts after an acknowledged cancel, and nothing that is due after an acknowledged pause, also over a restart. */
+/**
+ * Checks that no run starts after an acknowledged cancellation, and that no run starts if it became due after an
+ * acknowledged pause. Both rules hold across restarts.
+ */
 
 import type { Op } from '../history.ts'
 import type { Checker } from './checker.ts'
@@ -17,8 +20,7 @@ export const cancel: Checker = {
           (op.method !== 'cancel' && op.method !== 'pause')
         )
           continue
-        // A call without an effect is not remembered over a crash: repeated after it, it resumes a task that was paused
-        // since.
+        // A resume that had no effect is not journaled. If it is retried after a crash, it can undo a later pause.
         const isRepeated = ({ method, sendCount }: Op): boolean => method === 'resume' && sendCount > 1
         if (op.method === 'pause' && story.ops.slice(0, i).some(isRepeated)) continue
         const from = op.ackAt + UNDER_WAY_MS

@@ -1,4 +1,4 @@
-/** A checker judges a run by its users' observations alone. */
+/** A checker verifies one invariant of a standalone simulation, using only what clients and handlers observed. */
 
 import type { History } from '../history.ts'
 

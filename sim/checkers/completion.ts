@@ -1,19 +1,19 @@
 /**
- * Completion and durability: every acknowledged task whose instant has come was run, or ended by its policy; every other one
- * is still listed; and ended tasks are not listed any more.
+ * Checks completion and durability. Every acknowledged task that became due must have run, or have been ended by its
+ * policy. Tasks that are not due yet must still be listed, and finished tasks must not.
  */
 
 import type { Attempt, History, Story } from '../history.ts'
 import type { Checker } from './checker.ts'
 import { mayReplace, redriven, runsOf, seconds, type Version, versionsOf } from './story.ts'
 
-/** Tasks that are due later than this before the end need not have ended. */
+/** Tasks that become due within this time of the simulation's end need not have finished. */
 export const TAIL_MS = 25_000
-/** The time that the node needs after a disturbance. */
+/** Time that the node may take to recover from a fault. */
 export const CALM_MS = 3000
-/** A handler with more waiting runs at the end is overloaded: runs with a low priority may wait for ever. */
+/** A handler with more queued runs than this at the end is overloaded, so its low-priority runs may starve. */
 const BUSY_RUNS = 10
-/** Runs that were due less than this before their task was replaced or cancelled may have ended with it. */
+/** A run may be discarded if its task is replaced or cancelled within this time after the run became due. */
 export const UNDECIDED_MS = 40_000
 /** All runs that were due at a crash start within this time (docs/guides/dead-letters.md). */
 const QUARANTINE_MS = 63_000
@@ -42,7 +42,10 @@ export const completion: Checker = {
   },
 }
 
-/** The runs of the instant: in any life, and moved by a millisecond or two to avoid a replaced run. */
+/**
+ * Returns the runs of an occurrence in any task generation, including runs shifted by a few ms to avoid an ID
+ * collision.
+ */
 export function runsAt(story: Story, instant: number): Attempt[][] {
   return [...runsOf(story).values()].filter(([first]) => {
     const at = (first as Attempt).instant
@@ -50,12 +53,14 @@ export function runsAt(story: Story, instant: number): Attempt[][] {
   })
 }
 
-/** It ended well before its abort: after that its end counts for nothing. */
+/** Whether the attempt completed without being aborted. The engine ignores the outcome of an aborted attempt. */
 function hasCompleted(attempt: Attempt): boolean {
   return attempt.end === 'completed' && attempt.abortReason === undefined
 }
 
-/** The reason why a started run need not have completed; undefined if it should have. */
+/**
+ * Returns the reason why the run's outcome is acceptable, or undefined if the run should have completed and did not.
+ */
 export function excuse(
   history: History,
   story: Story,
@@ -73,13 +78,13 @@ export function excuse(
   )
     return 'claimed, and lost'
   if (attempts.some(each => each.end === 'fatal')) return 'fatal'
-  // The start of a lost attempt may be lost as well: then the run was never handled, and may be late by now. The same is
-  // true for an attempt that was still waiting for its handler.
+  // A crash can also lose the record that an attempt started. The run then looks late, and the misfire policy skips it.
+  // The same applies to an attempt that had not reached its handler yet.
   const seenAt = attempts.at(-1)?.startedAt ?? due
   if (policy.misfire.kind === 'skip' && history.lostBetween(seenAt, history.endedAt))
     return 'lost, and missed'
   if (max >= policy.retry.max && attempts.length > 0) return 'out of attempts'
-  // Attempts that were lost on their way count as well.
+  // Attempts that were lost before they reached a handler also count towards `retry.max`.
   const from = attempts.at(-1)?.startedAt ?? due
   const lost = history.lossesBetween(from, from + UNDECIDED_MS)
   if (lost > 0 && policy.retry.max > 1 && max + lost >= policy.retry.max)
@@ -93,7 +98,7 @@ export function excuse(
   return undefined
 }
 
-/** True if another run was open when this one was due, and the policy skips or ends one of them. */
+/** Whether the overlap policy may have skipped or cancelled this run because another run was unfinished. */
 export function overlapExcuses(
   history: History,
   story: Story,
@@ -133,7 +138,7 @@ function checkOneShot(
 ): void {
   const { schedule, policy } = version.spec
   if (schedule.kind !== 'at') return
-  // The clock may have gone back while the call was on its way.
+  // The clock may have been set back while the call was in flight.
   const from = history.disturbed(version.sentAt, version.ackAt, 'clock-jump') ? version.ackAt : version.sentAt
   const due = Math.max(history.reachedAt(schedule.at, from), from)
   if (due > history.endedAt - TAIL_MS) return
@@ -151,13 +156,14 @@ function checkOneShot(
   )
   if (hasCrashed && endsAt < handled + QUARANTINE_MS) return
   const attempts = runsAt(story, schedule.at).flat()
-  // If it replaced a schedule that had reached a later instant, it comes right after that.
+  // If the replaced schedule had already reached a later time, the run is moved just past that time. Match it by
+  // payload.
   if (mayReplace(version))
     attempts.push(...story.attempts.filter(each => each.version?.spec?.payload === version.spec.payload))
   const late = history.wallAt(resumed) - schedule.at
   if (attempts.length === 0 && policy.misfire.kind === 'skip' && late > policy.misfire.afterMs - CALM_MS)
     return
-  // After clock changes it may be late, or run at another time.
+  // A clock jump can make the run late enough to be skipped.
   if (
     attempts.length === 0 &&
     policy.misfire.kind === 'skip' &&
@@ -170,14 +176,14 @@ function checkOneShot(
     overlapExcuses(history, story, version, { instant: schedule.at, due, handled }, attempts)
   )
     return
-  // A run may use up its attempts without reaching a handler: each was lost on its way.
+  // A run can exhaust its attempts without reaching a handler, if every attempt is lost in transit.
   if (listed.get(story.id)?.state === 'dead' && history.lostBetween(version.sentAt, history.endedAt)) return
   fail(
     `${story.id} was acknowledged at ${seconds(version.ackAt)}, due at ${seconds(due)}, and has not completed: ${told(attempts)}`,
   )
 }
 
-/** Future and paused tasks are listed; completed ones are not. */
+/** Checks that future and recurring tasks are listed, and that completed tasks are not. */
 function checkListed(
   history: History,
   story: Story,
@@ -219,13 +225,13 @@ function checkListed(
   if (!ends && task === undefined) fail(`${story.id} recurs, and is not listed`)
 }
 
-/** The follow-ups of completed runs are run, and there are no others. */
+/** Checks that the follow-ups of completed runs have run, and that no other follow-ups have. */
 function checkFollowUp(history: History, story: Story, fail: (text: string) => void): void {
   const { parent } = story
   if (parent === undefined) return
   const makers = parent.attempts.filter(hasCompleted)
   const told = history.stories.get((parent.attempts[0] as Attempt).story.id)
-  // Another attempt may have had another definition without follow-ups.
+  // Match the attempt number, because another attempt may have used a definition without follow-ups.
   const accepted = told?.ends.find(
     ({ runId, state, attempt }) =>
       runId === parent.runId && state === 'completed' && makers.some(each => each.attempt === attempt),
@@ -240,7 +246,7 @@ function checkFollowUp(history: History, story: Story, fail: (text: string) => v
   }
 }
 
-/** The record of a dead task that is cancelled stays for a while, which is no fault. */
+/** A dead task may stay listed for a while after a cancel call. */
 function mayStayDead(story: Story): boolean {
   return story.ops.at(-1)?.answer?.cancelled === false
 }

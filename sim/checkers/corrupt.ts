@@ -1,4 +1,4 @@
-/** A handler gets the payload that was sent, and a reported result is the one that a handler returned. */
+/** Checks that handlers receive the payload that was sent, and that every reported result came from a handler. */
 
 import type { Checker } from './checker.ts'
 import { seconds } from './story.ts'

@@ -1,6 +1,6 @@
 /**
- * Duplicates: a run starts again only if the attempt before failed, timed out or was lost with its engine or its worker, or
- * if a user asked for it; and never after its end was reported.
+ * Checks for duplicate execution. A run may start again only after a failure, a timeout, the loss of its engine or
+ * worker, or a manual retry. A run must not start after it was reported as finished.
  */
 
 import type { Attempt, History, Story } from '../history.ts'
@@ -48,7 +48,7 @@ function checkAgain(
 function checkAfterEnd(story: Story, attempt: Attempt, fail: (text: string) => void): void {
   for (const end of story.ends) {
     if (end.runId !== attempt.runId || end.at + UNDER_WAY_MS >= attempt.startedAt) continue
-    // Replaced twice: overlapping calls may give a one-shot an instant again that was cancelled.
+    // Concurrent calls can replace a one-off task twice, and so restore an occurrence that was cancelled.
     if (end.state === 'cancelled' && story.loose) continue
     if (end.state === 'failed' || end.state === 'unknown') {
       if (redriven(story, end.at - 60_000, attempt.startedAt)) continue
@@ -59,7 +59,7 @@ function checkAfterEnd(story: Story, attempt: Attempt, fail: (text: string) => v
   }
 }
 
-/** A run has no more attempts than its policy allows, except for those that a crash undid. */
+/** Checks that a run stays within its retry limit, unless a crash lost some of its attempts. */
 function checkBudget(
   history: History,
   story: Story,

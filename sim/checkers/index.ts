@@ -1,4 +1,4 @@
-/** All checkers, the most telling ones first. */
+/** All checkers of the standalone simulation. Those with the most informative failures come first. */
 
 import { cancel } from './cancel.ts'
 import type { Checker } from './checker.ts'

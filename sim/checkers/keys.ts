@@ -1,4 +1,6 @@
-/** One task per key: while it lives, and for its time to live after that, all callers with the same key get the same task. */
+/**
+ * Checks deduplication keys. While a task exists, and for `keyTtl` afterwards, its key must not create another task.
+ */
 
 import type { Attempt } from '../history.ts'
 import type { Checker } from './checker.ts'
@@ -9,7 +11,7 @@ const GRACE_MS = 1000
 export const keys: Checker = {
   name: 'keys',
   check(history, fail) {
-    if (history.offsets.length > 1) return // times to live are wall time
+    if (history.offsets.length > 1) return // A clock jump changes when keys expire.
     for (const story of history.stories.values()) {
       if (!story.id.startsWith('key-')) continue
       let before: readonly Attempt[] | undefined
@@ -21,7 +23,7 @@ export const keys: Checker = {
           const completed = before.find(each => each.end === 'completed')
           const until =
             (completed?.endedAt ?? Number.POSITIVE_INFINITY) + (first.version?.spec?.keyTtlMs ?? 0)
-          // A request that was sent again, though answered, may have been carried out only then.
+          // A request that was retried after its response may have taken effect only on the retry.
           const repeated = (first.version?.sendCount ?? 2) > 1
           const madeBy = repeated ? first.startedAt : (first.version?.ackAt ?? first.startedAt)
           if (Math.min(madeBy, first.startedAt) + GRACE_MS < until) {

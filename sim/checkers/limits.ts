@@ -1,4 +1,4 @@
-/** Nothing is left over: no timer after a stop, no run without a worker, and a restart finds everything again. */
+/** Checks the final state: no leaked timers, no backlog of runs, and the same task list after a restart. */
 
 import type { Checker } from './checker.ts'
 

@@ -1,6 +1,6 @@
 /**
- * A recurring task that gets another definition, as by each deploy, still finishes each run that had begun: its retries must
- * not be lost with the old definition.
+ * Checks that replacing the definition of a recurring task, as every deploy does, does not lose the pending retries of
+ * its runs.
  */
 
 import type { Attempt, History, Story } from '../history.ts'
@@ -24,7 +24,7 @@ export const owed: Checker = {
   },
 }
 
-/** Only definitions that recur, and let each run finish. */
+/** Whether the task was never cancelled, and all its definitions are recurring and let every run finish. */
 function isPlain(story: Story, versions: readonly Version[]): boolean {
   return (
     story.ops.every(({ method }) => method !== 'cancel') &&
@@ -35,7 +35,7 @@ function isPlain(story: Story, versions: readonly Version[]): boolean {
   )
 }
 
-/** Its last attempt failed, it had attempts left, and there was time for them. */
+/** Whether the run's last attempt failed and was never retried, although attempts and time remained. */
 function isOwed(history: History, story: Story, last: Version, attempts: readonly Attempt[]): boolean {
   const latest = attempts.at(-1) as Attempt
   if (latest.end !== 'failed' || latest.endedAt === undefined) return false
@@ -44,7 +44,7 @@ function isOwed(history: History, story: Story, last: Version, attempts: readonl
     ...story.ops.map(({ spec }) => spec?.policy.retry.baseMs ?? 0),
   )
   const by = history.calmFrom(latest.endedAt + delayMs, CALM_MS) + TAIL_MS
-  // A definition with fewer attempts, although replaced since, may have ended it.
+  // An intermediate definition with a lower retry limit may have ended the run.
   const least = Math.min(...story.ops.map(({ spec }) => spec?.policy.retry.max ?? Number.POSITIVE_INFINITY))
   if (by > history.endedAt || latest.attempt >= least) return false
   return excuse(history, story, attempts, last, latest.startedAt) === undefined

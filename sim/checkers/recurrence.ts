@@ -1,6 +1,6 @@
 /**
- * Recurrence: the runs are those of a brute-force calendar, with no instant missed and none added, except by the policies
- * for misfires and overlaps.
+ * Checks the runs of recurring tasks against the reference calendar. No occurrence may be missing or added, unless the
+ * misfire or overlap policy allows it.
  */
 
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
@@ -37,7 +37,7 @@ export const recurrence: Checker = {
   },
 }
 
-/** Every scheduled run has an instant of some schedule that its id had. */
+/** Checks that every scheduled run is an occurrence of one of the task's schedules. */
 function checkInvented(history: History, story: Story, fail: (text: string) => void): void {
   const manual = manualRuns(story)
   const specs = story.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
@@ -46,7 +46,7 @@ function checkInvented(history: History, story: Story, fail: (text: string) => v
     ({ schedule, madeAtWall, op: { outcome, sentAt, ackAt = history.endedAt } }) => {
       if (schedule.kind === 'at') return new Set([schedule.at])
       if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
-      // A replacing schedule begins at the current time by either clock: the caller's, or the node's after it was set back.
+      // A replacement schedule starts at the caller's time, or at the node's time if the node's clock was set back.
       const actedAtWall = outcome === 'created' ? madeAtWall : history.lowestWall(sentAt, ackAt)
       return new Set(instantsOf(schedule, Math.min(madeAtWall, actedAtWall), upTo))
     },
@@ -64,7 +64,7 @@ function checkInvented(history: History, story: Story, fail: (text: string) => v
   }
 }
 
-/** Each run follows the end of the one before by the interval, without interruption. */
+/** Checks a `from: 'completion'` schedule. Its runs must be at least one interval apart, and must not stop. */
 function checkChain(history: History, story: Story, version: Version, fail: (text: string) => void): void {
   const { schedule, policy } = version.spec
   if (schedule.kind !== 'every') return
@@ -79,7 +79,7 @@ function checkChain(history: History, story: Story, version: Version, fail: (tex
         !manual.has(each.runId) &&
         !maybeManual(history, story, each.instant),
     )
-  // Instants that the previous definition had reached are run by this one.
+  // The new definition also runs occurrences that were already due under the previous one. Exclude those.
   const reachedAt = mayReplace(version) ? history.wallAt(version.ackAt) : Number.NEGATIVE_INFINITY
   const ofVersion = seen.filter(each => isOf(each, version) && each.instant > reachedAt)
   for (const [i, attempt] of ofVersion.entries()) {
@@ -117,7 +117,7 @@ function checkChain(history: History, story: Story, version: Version, fail: (tex
   }
 }
 
-/** A later call may have had the same definition. */
+/** Compares payloads instead of calls, because a later call may have sent the same definition. */
 function isOf(attempt: Attempt, version: Version): boolean {
   return attempt.version?.spec?.payload === version.spec.payload
 }
@@ -125,7 +125,7 @@ function isOf(attempt: Attempt, version: Version): boolean {
 interface Due {
   readonly instant: number
   readonly due: number
-  /** The latest time at which the node handled it. */
+  /** The time by which the node must have processed the occurrence. */
   readonly handled: number
   readonly late: boolean
 }
@@ -136,7 +136,7 @@ function checkCalendar(history: History, story: Story, version: Version, fail: (
   const upTo = history.highestWall(history.endedAt)
   const instants = instantsOf(schedule, madeAtWall, upTo)
   checkCount(history, story, version, fail)
-  // Runs under an earlier definition count as well, and how many of them were stored is not known here.
+  // Runs of earlier definitions also count towards `max`, and the checker cannot know how many were stored.
   const isFirst = story.ops.find(({ method }) => method === 'schedule') === version.op
   if (schedule.max !== undefined && !(isFirst && version.op.sendCount === 1)) return
   const endsAt = Math.min(
@@ -147,7 +147,7 @@ function checkCalendar(history: History, story: Story, version: Version, fail: (
   const margin = version.endedBy === undefined ? 0 : UNDECIDED_MS
   let missedSome = false
   const earlier = story.attempts.filter(each => each.startedAt < version.ackAt + 1000)
-  // A clock that was set back is waited for: instants that it had passed under the same schedule do not come again.
+  // After the clock is set back, occurrences that had already passed under the same schedule do not repeat.
   const shown = history.highestWall(version.ackAt, goesOnSince(story, version))
   const reached = Math.max(shown, ...earlier.map(each => each.instant))
   const batches = new Map<number, Due[]>()
@@ -156,7 +156,7 @@ function checkCalendar(history: History, story: Story, version: Version, fail: (
     const due = Math.max(history.reachedAt(instant, version.sentAt), version.sentAt)
     const handled = history.calmFrom(Math.max(due, version.ackAt), CALM_MS)
     if (handled + margin >= endsAt) break
-    // A replacing schedule begins after the instants that the previous one had reached.
+    // A replacement schedule starts after the last occurrence that the previous schedule reached.
     if (mayReplace(version) && (due < version.ackAt || instant <= reached)) {
       missedSome = true
       continue
@@ -179,7 +179,7 @@ function checkCalendar(history: History, story: Story, version: Version, fail: (
   for (const batch of batches.values()) checkBatch(history, story, version, batch, fail)
 }
 
-/** Since when the task has had the instants of this version: they continue from there. */
+/** Returns the time since which the task has had this version's schedule, ignoring `max` and `end`. */
 function goesOnSince({ ops }: Story, { op, spec, sentAt }: Version): number {
   const patternOf = (schedule: Schedule): string =>
     JSON.stringify({ ...schedule, max: undefined, end: undefined })
@@ -193,7 +193,10 @@ function goesOnSince({ ops }: Story, { op, spec, sentAt }: Version): number {
   return since
 }
 
-/** The policy decides about late runs, or several at once; all others ran, each. */
+/**
+ * Checks occurrences that the node processed together. The misfire policy applies if they are late or more than one.
+ * Otherwise the occurrence must have run.
+ */
 function checkBatch(
   history: History,
   story: Story,
@@ -207,7 +210,7 @@ function checkBatch(
     if (
       policy.misfire.kind === 'skip' ||
       policy.overlap !== 'allow' ||
-      (schedule.kind !== 'at' && schedule.max !== undefined) || // what was caught up may be a later instant, which is not looked at
+      (schedule.kind !== 'at' && schedule.max !== undefined) || // The catch-up run may be for a later, unchecked occurrence.
       jumped ||
       policy.guarantee === 'at-most-once'
     )
@@ -221,7 +224,7 @@ function checkBatch(
       )
     return
   }
-  // Runs that found no room in the queue in time are missed like any other.
+  // A run that waited too long for space in the queue counts as a misfire.
   if (history.queueIsShort && story.missed > 0) return
   for (const each of batch) {
     const attempts = runsAt(story, each.instant).flat()
@@ -233,7 +236,7 @@ function checkBatch(
   }
 }
 
-/** No more occurrences than `max`. */
+/** Checks that the task ran at most `max` occurrences. */
 function checkCount(history: History, story: Story, version: Version, fail: (text: string) => void): void {
   const { schedule } = version.spec
   if (schedule.kind === 'at' || schedule.max === undefined) return
@@ -250,10 +253,10 @@ function checkCount(history: History, story: Story, version: Version, fail: (tex
       )
       .map(each => each.runId),
   )
-  // Runs that started just before a crash may be forgotten after it, and not counted.
+  // A run that started just before a crash may not have been counted.
   const until = version.endedBy?.ackAt ?? history.endedAt
   const lost = history.lossesBetween(version.sentAt, until)
-  // While the disk was full none were counted.
+  // The run count could not be stored while the disk was full.
   if (lost > 0 && history.disturbed(version.sentAt, until, 'disk-full')) return
   if (runs.size > schedule.max + lost)
     fail(`${story.id} has ${runs.size} occurrences, its max is ${schedule.max}`)

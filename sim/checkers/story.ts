@@ -1,24 +1,31 @@
-/** The schedules and pauses of an id over time, from the calls about it. Shared by the checkers, some of it with those of meshes. */
+/** Helpers for checkers that reconstruct a task's definitions, pauses and runs from its recorded calls and attempts. */
 
 import { LATENCY_MS_MAX } from '../channel.ts'
 import type { Attempt, History, Op, Spec, Story } from '../history.ts'
 
-/** The time in which a run may reach a handler while a call is answered, or its end reported. */
+/**
+ * A run that was already dispatched can reach its handler up to this long after a response or event reaches the client.
+ */
 export const UNDER_WAY_MS = 2 * LATENCY_MS_MAX + 1
 
-/** A schedule and policy, valid from an instant between two bounds to one between two others. */
+/** One definition of a task. It took effect at some time between `sentAt` and `ackAt`. */
 export interface Version {
   readonly op: Op
   readonly spec: Spec
   readonly sentAt: number
   readonly ackAt: number
-  /** The call that ended it, if one did. */
+  /** The call that replaced or cancelled this version, if any. */
   endedBy: Op | undefined
-  /** From the sending of a pause to the answer to its resume (Infinity: never resumed). */
+  /**
+   * Each interval runs from sending a pause to the acknowledgement of the resume. `to` is Infinity if there was no
+   * resume.
+   */
   readonly pauses: Array<{ readonly from: number; to: number }>
 }
 
-/** Versions of a story, as far as the effects of its calls are certain; `isWhole`: all of them are. */
+/**
+ * Returns the task's versions up to the first call with an unknown effect. `isWhole` is true if there is no such call.
+ */
 export function versionsOf(story: Story): { versions: Version[]; isWhole: boolean } {
   const versions: Version[] = []
   let isWhole = true
@@ -26,7 +33,7 @@ export function versionsOf(story: Story): { versions: Version[]; isWhole: boolea
   let pausedBefore = false
   for (const op of story.ops) {
     if (op.ackAt === undefined || op.unknown) {
-      // It may have had its effect, or not: the version before is certain only up to here.
+      // The call may or may not have taken effect, so the current version is certain only up to here.
       if (current !== undefined) current.endedBy ??= op
       isWhole = false
       break
@@ -37,7 +44,7 @@ export function versionsOf(story: Story): { versions: Version[]; isWhole: boolea
       const same = current !== undefined && sameContent(current.spec, op.spec)
       if (current !== undefined) current.endedBy ??= op
       if (same && op.sendCount > 1) {
-        isWhole = false // the answer to a repeated request does not distinguish a new life from an existing task
+        isWhole = false // The response to a retry does not show whether it created a new generation.
         break
       }
       pausedBefore = paused !== undefined && paused.to === Number.POSITIVE_INFINITY
@@ -58,7 +65,7 @@ export function versionsOf(story: Story): { versions: Version[]; isWhole: boolea
   return { versions, isWhole }
 }
 
-/** It replaced another schedule: if the request was repeated, only the first answer said so. */
+/** Whether the version may have replaced another. The response to a retried request does not show that. */
 export function mayReplace({ op }: Version): boolean {
   return op.outcome === 'replaced' || op.sendCount > 1
 }
@@ -70,8 +77,8 @@ export function runsOf(story: Story): Map<string, Attempt[]> {
 }
 
 /**
- * When a run of the task may have been set aside, which pauses a recurring task: the engine ended twice while the run was
- * due, its handler was interrupted, and no attempt was seen after that. Infinity: none was.
+ * Returns the earliest time at which a run may have failed as poison, which pauses a recurring task, or Infinity. That
+ * requires two engine exits while the run was due, an interrupted handler, and no later attempt.
  */
 export function setAsideAt(history: History, story: Story): number {
   const ends = history.boots.flatMap(({ endedAt }) => endedAt ?? [])
@@ -89,14 +96,14 @@ export function setAsideAt(history: History, story: Story): number {
   return Math.min(...found)
 }
 
-/** Runs by hand, as far as they are known; and when others may have been requested. */
+/** Returns the IDs of the manually triggered runs that were reported to a caller. */
 export function manualRuns(story: Story): Set<string> {
   const runs = new Set<string>()
   for (const op of story.ops) if (op.method === 'trigger') runs.add(String(op.answer?.run))
   return runs
 }
 
-/** True if a trigger without a known first answer could have made this instant. */
+/** Whether a trigger call whose first response is unknown could have created a run with this timestamp. */
 export function maybeManual(history: History, story: Story, instant: number): boolean {
   return story.ops.some(
     op =>
@@ -107,12 +114,12 @@ export function maybeManual(history: History, story: Story, instant: number): bo
   )
 }
 
-/** The spec of a run, as its handler or its caller knows it. */
+/** Returns the task definition under which the attempt ran. */
 export function specOf(attempt: Attempt): Spec | undefined {
   return attempt.version?.spec ?? attempt.story.parent?.spec
 }
 
-/** True if a `retry` call may have restarted a run of the story in [from, to]. */
+/** Whether a `retry` call may have restarted one of the task's runs in [from, to]. */
 export function redriven(story: Story, from: number, to: number): boolean {
   return story.ops.some(op => op.method === 'retry' && op.sentAt <= to && (op.ackAt ?? to) >= from)
 }

@@ -1,6 +1,6 @@
 /**
- * Strict tasks: an at-most-once run starts once, ever. The attempts of an exactly-once run have growing fences, and one of
- * its completions is accepted.
+ * Checks strict tasks. An at-most-once run never starts twice. The attempts of an exactly-once run have increasing
+ * fencing tokens, and only one completion is accepted.
  */
 
 import type { Checker } from './checker.ts'

@@ -1,13 +1,13 @@
 /**
- * Timeliness: no handler starts before its instant by the wall clock; a failed attempt is retried no sooner than its policy
- * says; and once everything is healed, due runs start at once.
+ * Checks timing. No run starts before its due time, and no retry starts before its backoff has elapsed. After all
+ * faults have ended, due runs start promptly.
  */
 
 import type { Attempt, History } from '../history.ts'
 import type { Checker } from './checker.ts'
 import { runsOf, seconds, specOf } from './story.ts'
 
-/** The latest start after the instant once everything is healed, ms. */
+/** Maximum start delay after all faults have ended. */
 const LATE_MS_MAX = 1500
 const UNSEEN_MS = 1100
 const SETTLE_MS = 30_000
@@ -16,12 +16,12 @@ export const timeliness: Checker = {
   name: 'timeliness',
   check(history, fail) {
     for (const story of history.stories.values()) {
-      // Manual runs and replaced schedules move by a millisecond to avoid a run with the same instant.
+      // Manual runs and replaced schedules are shifted by a millisecond if another run has the same timestamp.
       const grace = story.id.startsWith('m.') ? 0 : 5
       for (const [runId, attempts] of runsOf(story)) {
         for (const attempt of attempts) {
           const wall = history.highestWall(attempt.startedAt)
-          // The engine reads the wall clock each second: until then it uses the time before the jump.
+          // The engine reads the wall clock once per second, so it may not have noticed a jump yet.
           const unseen = history.disturbed(attempt.receivedAt - UNSEEN_MS, attempt.receivedAt, 'clock-jump')
           if (attempt.instant > wall + grace && !unseen) {
             fail(
@@ -56,14 +56,14 @@ function checkBackoff(
   if (attempt.attempt !== before.attempt + 1 || before.attempt % retry.max === 0) return
   if (
     before.story.ops.some(op => op.method === 'retry') ||
-    before.story.ops.some(op => op.method === 'schedule' && (op.ackAt ?? 0) > before.startedAt) || // another policy
+    before.story.ops.some(op => op.method === 'schedule' && (op.ackAt ?? 0) > before.startedAt) || // The policy may have changed.
     history.disturbed(before.startedAt, attempt.startedAt)
   )
     return
   const step = retry.kind === 'fixed' ? retry.baseMs : retry.baseMs * 2 ** ((before.attempt - 1) % retry.max)
   const waited = attempt.startedAt - before.endedAt
   const least = Math.min(step, retry.maxDelayMs)
-  // The retry's instant is stored in wall time, with a precision of a millisecond.
+  // The retry time is stored as wall-clock time in whole milliseconds, so allow for rounding.
   if (waited < least - 2)
     fail(`${attempt.runId} was tried again after ${waited.toFixed(1)} ms, its policy says ${least}`)
 }

@@ -1,4 +1,4 @@
-/** The wall clock is set: mostly by a little, now and then by minutes, forwards or backwards. */
+/** Sets the wall clock forwards or backwards, usually by less than a second and occasionally by up to 90 s. */
 
 import type { Fault } from './fault.ts'
 

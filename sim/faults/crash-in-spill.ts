@@ -1,6 +1,6 @@
 /**
- * The node dies between the first chunk of a spill and its last: the index is newer than its own position says, and replay
- * meets records that already have the changes to be applied. Random crashes hardly ever hit that span.
+ * Crashes the node in the middle of an index flush. The index is then ahead of its recorded journal position, so replay
+ * finds records that already contain the replayed changes. Random crashes rarely hit this window.
  */
 
 import type { SimulatedDisk } from '../simulated-store.ts'
@@ -14,7 +14,7 @@ export const crashInSpill: Fault = {
   name: 'crash-in-spill',
   meanMs: 12_000,
   strike({ disk, node, random, clock }) {
-    if (Object.hasOwn(disk, 'carryOut')) return undefined // still armed
+    if (Object.hasOwn(disk, 'carryOut')) return undefined // The previous hook is still installed.
     const { carryOut } = disk
     const end = (): void => {
       Reflect.deleteProperty(disk, 'carryOut')

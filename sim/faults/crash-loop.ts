@@ -1,4 +1,4 @@
-/** The node dies several times in succession, each time soon after its start: also in the middle of a replay. */
+/** Crashes the node several times in a row, shortly after each start, which includes during journal replay. */
 
 import type { Fault } from './fault.ts'
 

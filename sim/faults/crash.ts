@@ -1,4 +1,4 @@
-/** The node's process dies at any instant: mostly during writes, also during its start. */
+/** Crashes the node at a random time, possibly during a write or during startup. */
 
 import { SimulatedNode } from '../node.ts'
 import type { Fault } from './fault.ts'

@@ -1,4 +1,4 @@
-/** The disk is full for a while, or has so little space that new work is refused. */
+/** Fills the disk for a while, either completely or so far that the engine rejects new work. */
 
 import type { Fault } from './fault.ts'
 

@@ -1,4 +1,4 @@
-/** The interface of faults, and the parts of a run that they may change. */
+/** The interface of faults in the standalone simulation, and the objects that a fault may manipulate. */
 
 import type { Random } from '../../src/ports/random.ts'
 import type { SimulatedClient } from '../client.ts'
@@ -16,14 +16,14 @@ export interface FaultContext {
   readonly disk: SimulatedDisk
   readonly node: SimulatedNode
   readonly clients: readonly SimulatedClient[]
-  /** How many times longer each call to the disk takes; 1 is normal. */
+  /** Multiplier for the latency of disk operations. The normal value is 1. */
   readonly diskPace: { factor: number }
 }
 
 export interface Fault {
   readonly name: string
-  /** Mean time between two strikes, ms. */
+  /** Mean time between two injections of the fault. */
   readonly meanMs: number
-  /** Strikes now. A lasting fault returns its end, and how long it lasts at most. */
+  /** Injects the fault. A lasting fault returns its maximum duration and a function that ends it. */
   strike(context: FaultContext): { readonly lastsMs: number; readonly end: () => void } | undefined
 }

@@ -1,4 +1,4 @@
-/** The faults of a seed: each strikes at random instants until they are all healed. */
+/** Injects each enabled fault at random times, until `heal()` is called. */
 
 import { clockJump } from './clock-jump.ts'
 import { crash } from './crash.ts'
@@ -12,7 +12,7 @@ import { slowDisk } from './slow-disk.ts'
 import { stallCrash } from './stall-crash.ts'
 import { workerLoss } from './worker-loss.ts'
 
-/** These strike at the worst moments, each in the mixes made for it. */
+/** Faults that target a narrow time window. Only their dedicated mixes use them. */
 export const AIMED: readonly string[] = [crashInSpill.name, stallCrash.name]
 
 export const FAULTS: readonly Fault[] = [
@@ -37,12 +37,12 @@ export class Faults {
     this.#context = context
   }
 
-  /** `pace` above 1: the faults strike more often. */
+  /** Starts injecting faults. `frequency` multiplies the default rate of each fault. */
   start(faults: readonly Fault[], pace: number): void {
     for (const fault of faults) this.#next(fault, pace)
   }
 
-  /** Ends all lasting faults, and allows no further strikes. */
+  /** Ends all active faults and stops injecting new ones. */
   heal(): void {
     this.#healed = true
     for (const end of [...this.#ends]) end()

@@ -1,4 +1,4 @@
-/** The engine's process is stopped for a while, and goes on without noticing. */
+/** Pauses the engine's process for a while, as SIGSTOP would. */
 
 import type { Fault } from './fault.ts'
 

@@ -1,4 +1,4 @@
-/** The disk stalls, and the power fails before it recovers: this shows acknowledgements that did not wait for their sync. */
+/** Stalls the disk and then cuts the power. This exposes acknowledgements that were sent before their fsync. */
 
 import type { Fault } from './fault.ts'
 

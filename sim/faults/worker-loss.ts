@@ -1,4 +1,4 @@
-/** A client loses its connection, or dies with its handlers; it comes back. */
+/** Disconnects a client, or kills it with its handlers. The client reconnects later. */
 
 import type { Fault } from './fault.ts'
 

@@ -1,4 +1,6 @@
-/** The known bugs, and the hunt for them: some checker must find each within some seeds. */
+/**
+ * The mutants (injected bugs) of the standalone engine, and the search for a seed in which a checker detects each one.
+ */
 
 import { runSeed } from '../world.ts'
 import { LYING_DISKS } from './lying-disks.ts'
@@ -19,7 +21,7 @@ interface HuntOptions {
   readonly minutes: number
 }
 
-/** Runs a seed of a mix, with a mutant or without. */
+/** Runs one seed, optionally with a mutant. */
 export type Runner = (run: {
   readonly seed: number
   readonly minutes: number

@@ -1,4 +1,4 @@
-/** Mutants below the engine: the data on the disk is not what it believes. */
+/** Mutants of the storage layer. Each makes the disk lose or corrupt data without telling the engine. */
 
 import type { Store, StoreOp } from '../../src/ports/store.ts'
 import type { Mutant, MutantPorts } from './mutant.ts'
@@ -20,7 +20,7 @@ function lying(
   }
 }
 
-/** The store with another `write`, or another `cursor`. */
+/** Wraps a store, replacing its `write` and optionally its `cursor` method. */
 function wrapped(
   store: Store,
   write: Store['write'],
@@ -45,7 +45,7 @@ export const LYING_DISKS: readonly Mutant[] = [
     'ack-before-sync',
     'a commit is acknowledged when it was handed to the disk',
     store => (ops, options) => {
-      // The caller reuses its buffers after the answer.
+      // Copy the values, because the caller reuses its buffers once the write resolves.
       const kept = ops.map(op => (op.type === 'put' ? { ...op, value: op.value.slice() } : op))
       store.write(kept, options).catch(() => undefined)
       return Promise.resolve()
@@ -72,12 +72,12 @@ export const LYING_DISKS: readonly Mutant[] = [
       },
   ),
   lying('journal-dropped-early', 'the journal goes before its records are in the index', store => {
-    // Records are held back in memory until there are many of them, as by a cache that is never synced.
+    // Buffer index records in memory until there are many, like a cache that ignores fsync.
     const later: StoreOp[] = []
     return async (ops, options) => {
       const now: StoreOp[] = []
       for (const op of ops) {
-        // The caller reuses its buffers after the answer.
+        // Copy the record, because the caller reuses its buffers once the write resolves.
         if (op.key[0] !== T) now.push(op)
         else later.push(op.type === 'put' ? { ...op, key: op.key.slice(), value: op.value.slice() } : op)
       }

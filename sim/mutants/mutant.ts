@@ -1,4 +1,4 @@
-/** A known bug, put in from outside: a wrapped port or a patched method. The checkers must find it. */
+/** A mutant is a deliberate bug, injected by wrapping a port or patching a method. The checkers must detect it. */
 
 import type { Random } from '../../src/ports/random.ts'
 import type { StoreHook } from '../process.ts'
@@ -11,10 +11,10 @@ export interface MutantPorts {
 
 export interface Mutant {
   readonly name: string
-  /** The broken rule. */
+  /** Describes the faulty behaviour. */
   readonly breaks: string
   readonly mix: string
-  /** Virtual minutes until it shows; undefined: those of the hunt. */
+  /** Virtual minutes needed to expose the bug. Defaults to the `--minutes` option. */
   readonly minutes?: number
   apply(ports: MutantPorts): { readonly store?: StoreHook; readonly undo: () => void }
 }

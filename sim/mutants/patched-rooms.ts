@@ -116,7 +116,7 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
         record.gone = true
       }
     }),
-    // Removed from memory only.
+    // Hide the cancelled record in memory, although it is still on disk.
     patched('peek', '', TaskStore.prototype, 'peek', peek => {
       return function (this: unknown, ...args) {
         const found = peek.apply(this, args)
@@ -224,12 +224,12 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
   ),
 ]
 
-/** Slots of a level. */
+/** Slots per level of the timing wheel. */
 const WHEEL_SLOTS = 256
 
 type Connection = WorkerConnection<DueRun>
 
-/** After a restart a one-shot waits for its whole original delay again. */
+/** A mutant that makes a one-off task wait for its full delay again after a restart. */
 function remainingDelay(): Mutant {
   const startedAt = new WeakMap<object, number>()
   return together('remaining-delay-stored', 'what is kept of an instant is how far it lies ahead', 'crash', [

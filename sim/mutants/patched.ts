@@ -1,10 +1,10 @@
-/** A mutant that replaces a method, for as long as it is applied. */
+/** Helpers that build mutants by temporarily replacing methods. */
 
 import type { Mutant, MutantPorts } from './mutant.ts'
 
 type Method = (this: unknown, ...args: unknown[]) => unknown
 
-/** Replaces a method, or a getter; `make` gets the original. */
+/** Creates a mutant that replaces a method or getter. `make` receives the original and returns the replacement. */
 export function patched<Target extends object>(
   name: string,
   breaks: string,
@@ -28,7 +28,7 @@ export function patched<Target extends object>(
   }
 }
 
-/** One bug that takes more than one patch. */
+/** Combines several patches into one mutant. */
 export function together(name: string, breaks: string, mix: string, parts: readonly Mutant[]): Mutant {
   return {
     name,

@@ -1,6 +1,6 @@
 /**
- * A connection between two processes: two ends, each with its own state. An end learns that the other is gone by a reset, if
- * packets can pass, or by silence, each at its own time. That makes one-way cuts and crashes during a partition realistic.
+ * A connection between two simulated processes. Each end has its own state, and detects the loss of the other end
+ * independently, through a reset or a timeout. This makes one-way partitions and crashes during a partition realistic.
  */
 
 import type { DisconnectReason, Plane } from '../../src/ports/network.ts'
@@ -46,7 +46,7 @@ export class ConnectionEnd implements Socket {
     return this.other.holder.self
   }
 
-  /** The present conditions from here to the other end. */
+  /** The current state of the link towards the other end. */
   get link(): LinkState {
     const { switch: theSwitch } = this.host
     if (this.#link === undefined || this.#linkVersion !== theSwitch.version) {
@@ -61,11 +61,11 @@ export class ConnectionEnd implements Socket {
     return this.host.switch.randomOf(this.host.address, this.other.host.address, purpose)
   }
 
-  /** From now on this side may send and receive. */
+  /** Allows this end to send and receive. */
   open(): void {
     this.state = 'open'
     this.linkChanged()
-    // Frames that the dialler sent before this end was open.
+    // Deliver the frames that the dialler sent before this end was open.
     this.other.#flush()
   }
 
@@ -73,7 +73,7 @@ export class ConnectionEnd implements Socket {
     return this.state === 'open' && this.#pipe.send(plane, frame)
   }
 
-  /** Ends this side. With `tell`, the machine sends the other side a reset. The caller reports to this side's own user. */
+  /** Closes this end, and optionally sends a reset to the peer. The caller emits the local `disconnected` event. */
   close(tell: boolean): void {
     if (this.state === 'closed') return
     this.state = 'closed'
@@ -82,14 +82,14 @@ export class ConnectionEnd implements Socket {
     for (const watcher of this.watchers) watcher.connectionEnded()
     this.watchers.clear()
     if (!tell || this.other.state === 'closed') return
-    // The reset comes after packets on their way, or overtakes them: a close waits for nothing.
+    // Closing does not wait for packets in flight, so the reset may overtake them.
     const { clock } = this.host.switch
     const isOrderly = this.randomOf('close').float() < 0.5
     const afterMs = isOrderly ? Math.max(0, this.#pipe.arrivesAt - clock.monotonic()) : 0
     clock.setTimer(afterMs, () => this.other.resetByPeer())
   }
 
-  /** The machine of the other end sends a reset. */
+  /** Sends a reset from the peer's host to this end. */
   resetByPeer(): void {
     this.host.switch.packet(
       'reset',
@@ -100,13 +100,13 @@ export class ConnectionEnd implements Socket {
     )
   }
 
-  /** The other end was lost with its machine's power: it sends nothing more. */
+  /** Marks the connection as half-open: the peer's host lost power and will send nothing more. */
   becomeGhost(): void {
     this.#isGhost = true
     this.linkChanged()
   }
 
-  /** The state of the link, in either direction, has changed. */
+  /** Called when the link state changes in either direction. */
   linkChanged(): void {
     if (this.state !== 'open') return
     const wasClogged = this.#link?.isClogged === true
@@ -121,11 +121,12 @@ export class ConnectionEnd implements Socket {
         this.timedOut(),
       )
     }
-    // The end of a cut is not signalled to the sender: it retries at its usual time.
+    // Flush only after congestion. A sender cannot see that a partition has ended, and waits for its retransmission
+    // timer.
     if (wasClogged && !isBlocked) this.#flush()
   }
 
-  /** No packet was answered. */
+  /** Drops the connection because the peer has stopped responding. */
   timedOut(): void {
     this.#lost('timeout')
   }

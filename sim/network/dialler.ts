@@ -1,7 +1,7 @@
 /**
- * Dialler: keeps a connection with the node at one address. It dials, waits between tries, and dials again when the
- * connection has ended. A dial has the five packets of TCP and Noise, each repeated if lost; the last one opens the peer's
- * end, and the dialler doesn't wait for it.
+ * Maintains a connection to one address, redialling with backoff after a failure or disconnect. A dial simulates the
+ * five packets of the TCP and Noise handshakes, and retransmits lost packets. The dialler does not wait for the last
+ * packet, which opens the peer's end.
  */
 
 import type { Timer } from '../../src/ports/clock.ts'
@@ -9,23 +9,23 @@ import type { DialFailure } from '../../src/ports/network.ts'
 import type { EndWatcher, HostedNetwork, Socket } from './host.ts'
 
 const DIAL = {
-  /** Without an answer for this long the dial has failed. */
+  /** A dial fails if it gets no response within this time. */
   timeoutMs: 5000,
-  /** The wait after the first failure; it doubles up to the maximum. Half of each is jitter. */
+  /** Delay after the first failure. It doubles up to `backoffMsMax`, and half of each delay is jitter. */
   backoffMs: 100,
   backoffMsMax: 5000,
-  /** The first packet is repeated after this: TCP repeats its SYN later than others. */
+  /** Retransmission delay of the SYN packet, which is longer in TCP than for other packets. */
   synAgainMs: 1000,
 } as const
 
 export interface DiallerHolder extends HostedNetwork {
-  /** The handshake has succeeded: the connection with the node there, a new one or the existing one. */
+  /** Called after a successful handshake. Returns the existing connection to the peer, or a new one. */
   meet(listener: HostedNetwork, address: string): Socket
   dialFailed(address: string, why: DialFailure): void
 }
 
 export class Dialler implements EndWatcher {
-  /** No dial has reached the node, or shown that there is none. */
+  /** True until a dial succeeds, or fails for a reason other than a timeout. */
   isSought = true
   readonly #holder: DiallerHolder
   readonly #address: string
@@ -89,7 +89,7 @@ export class Dialler implements EndWatcher {
 
     const syn = (): void => {
       const { listener } = target
-      // The machine answers this by itself, also while the process is stopped.
+      // The kernel responds to a SYN even while the process is paused.
       if (listener === undefined) refuse()
       else answer(() => process.deliver(() => ask(() => noise(listener))))
     }
@@ -113,7 +113,7 @@ export class Dialler implements EndWatcher {
     this.#timer?.cancel()
     this.#failures = 0
     this.#end = this.#holder.meet(listener, this.#address)
-    // The listener of that event may have forgotten the address, or ended the connection at once.
+    // A `connected` listener may have cancelled this dialler or closed the connection.
     if (this.#isCancelled) return
     if (this.#end.state === 'closed') this.connectionEnded()
     else this.#end.watchers.add(this)

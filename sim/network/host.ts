@@ -1,7 +1,6 @@
 /**
- * A simulated machine on the switch: its address, and the network that listens there now. It outlives the processes that run
- * on it, one after the other. A running machine answers for a dead process: it resets the connections, and refuses dials. A
- * machine without power answers nothing, until it is on again.
+ * A simulated machine with a network address. It runs one process at a time, and survives process restarts. If the
+ * process is dead, the host resets its connections and refuses new ones. A host without power does not respond at all.
  */
 
 import { invariant } from '../../src/errors.ts'
@@ -72,13 +71,13 @@ export interface HostedNetwork {
   readonly host: SimulatedHost
   readonly creditBytes: Readonly<Record<Plane, number>>
   readonly topics: TopicReceiver
-  /** It accepts dials: started, listening, not stopped, not dead. */
+  /** Whether the network is running and accepts inbound connections. */
   readonly isListening: boolean
-  /** Started, not stopped, not dead. */
+  /** False once the network has stopped or its process has died. */
   readonly isUp: boolean
   readonly ends: Iterable<Socket>
   endWith(peer: string): Socket | undefined
-  /** The peer has the other end already; its last packet is on the way here. */
+  /** Registers an inbound socket whose final handshake packet is still in flight. */
   expect(end: Socket): void
   // The following are called inside the process.
   accept(end: Socket): void
@@ -87,7 +86,7 @@ export interface HostedNetwork {
   lost(end: Socket, why: DisconnectReason): void
 }
 
-/** A machine that is on again receives packets of its old connections within this, ms. */
+/** After a reboot, a host receives a keepalive for each of its old connections within this time. */
 const KEEPALIVE_MS = 5000
 
 export class SimulatedHost {
@@ -97,7 +96,7 @@ export class SimulatedHost {
   readonly #switch: Switch
   #network: HostedNetwork | undefined
   #isOn = true
-  /** The peers' ends of connections that the power cut took from here. */
+  /** The peers' sockets that were left half-open when this host lost power. */
   #ghosts: Socket[] = []
 
   constructor(theSwitch: Switch, name: string) {
@@ -114,25 +113,25 @@ export class SimulatedHost {
     return this.#isOn
   }
 
-  /** The network that accepts dials here now. */
+  /** The network that currently accepts connections on this host, if any. */
   get listener(): HostedNetwork | undefined {
     return this.#network?.isListening === true ? this.#network : undefined
   }
 
-  /** For the network of a new process. */
+  /** Attaches the network of a newly started process, and powers the host on. */
   attach(network: HostedNetwork): void {
     invariant(this.#network?.isUp !== true, `one process at a time is on the network of ${this.name}`)
     this.#network = network
     this.powerOn()
   }
 
-  /** For the network whose process ended with the power. */
+  /** Cuts the host's power. The given peer sockets stay half-open. */
   powerOff(ghosts: Iterable<Socket>): void {
     this.#isOn = false
     this.#ghosts.push(...ghosts)
   }
 
-  /** The machine is on again, without a process yet. It resets unknown connections. */
+  /** Powers the host on. It then resets the connections from before the power failure. */
   powerOn(): void {
     if (this.#isOn) return
     this.#isOn = true
@@ -143,7 +142,7 @@ export class SimulatedHost {
     }
   }
 
-  /** For the switch: the links with these hosts have changed. */
+  /** Called by the switch when the links between this host and `others` change. */
   linksChanged(others: ReadonlySet<SimulatedHost>): void {
     for (const end of this.#network?.ends ?? []) {
       if (others.has(end.other.host)) end.linkChanged()

@@ -1,26 +1,26 @@
 /**
- * The conditions for packets from one simulated host to another. Each direction is a link of its own, so that faults can be
- * one-way. A link's state is its normal conditions together with all present disturbances.
+ * Network conditions from one simulated host to another. Each direction is a separate link, so faults can be one-way. A
+ * link's state combines its normal conditions with all active faults.
  */
 
 import type { Random } from '../../src/ports/random.ts'
 
 export interface LinkConditions {
-  /** The least latency, ms. */
+  /** Minimum latency. */
   readonly latencyMs: number
-  /** The mean of the additional latency, ms; it has a long tail. */
+  /** Mean additional latency, drawn from a long-tailed distribution. */
   readonly jitterMs: number
-  /** Chance of each packet to be lost. */
+  /** Probability that a packet is lost. */
   readonly loss: number
-  /** Chance of a liveness frame to arrive twice. */
+  /** Probability that a liveness frame arrives twice. */
   readonly duplicate: number
-  /** Chance of a liveness frame to be late, by up to {@link LATE_MS_MAX}, so that others overtake it. */
+  /** Probability that a liveness frame is delayed by up to {@link LATE_MS_MAX}, and so reordered. */
   readonly late: number
-  /** Infinity: sending takes no time. */
+  /** Bandwidth, or Infinity for no limit. */
   readonly bytesPerMs: number
 }
 
-/** One rack: a round trip of some 0.3 ms. */
+/** A link within one rack, with a round trip of about 0.3 ms. */
 export const LAN: LinkConditions = {
   latencyMs: 0.1,
   jitterMs: 0.05,
@@ -30,22 +30,22 @@ export const LAN: LinkConditions = {
   bytesPerMs: Number.POSITIVE_INFINITY,
 }
 
-/** Across an ocean. */
+/** An intercontinental link. */
 export const WAN: LinkConditions = { ...LAN, latencyMs: 40, jitterMs: 4, loss: 0.001, bytesPerMs: 12_500 }
 
 /** The greatest delay of a late liveness frame, ms. */
 export const LATE_MS_MAX = 3000
 
-/** The effect of a fault on links, in addition to others. */
+/** The effect of one fault on a link. Effects of concurrent faults are combined. */
 export interface Disturbance {
-  /** Nothing passes; packets on their way still arrive. */
+  /** Drops all new packets. Packets already in flight still arrive. */
   readonly cut?: boolean
-  /** Nothing passes now; packets are delivered when the clog ends. */
+  /** Holds all packets until the fault ends. */
   readonly clog?: boolean
   readonly loss?: number
   readonly duplicate?: number
   readonly late?: number
-  /** Latency and jitter are that many times as long. */
+  /** Multiplier for latency and jitter. */
   readonly slower?: number
   readonly bytesPerMs?: number
 }
@@ -53,7 +53,7 @@ export interface Disturbance {
 export interface LinkState extends LinkConditions {
   readonly isCut: boolean
   readonly isClogged: boolean
-  /** Cut or clogged. */
+  /** Whether the link currently drops or holds all packets. */
   readonly isBlocked: boolean
 }
 
@@ -77,13 +77,16 @@ export function disturbed(base: LinkConditions, disturbances: readonly Disturban
   }
 }
 
-/** Draws the latency of a packet: on top of the least one, median 0.4 and p99 9 times the mean jitter, at most 30 times. */
+/**
+ * Draws a packet's latency. As a multiple of `jitterMs`, the added jitter has a median of 0.4, a p99 of 9 and a maximum
+ * of 30.
+ */
 export function latencyOf(link: LinkConditions, random: Random): number {
   const tail = 1 / Math.sqrt(1 - random.float()) - 1
   return link.latencyMs + link.jitterMs * Math.min(tail, 30)
 }
 
-/** Combines chances of independent causes. */
+/** Combines the probabilities of independent causes. */
 function together(
   base: number,
   disturbances: readonly Disturbance[],
@@ -92,8 +95,8 @@ function together(
   return 1 - disturbances.reduce((none, each) => none * (1 - (each[what] ?? 0)), 1 - base)
 }
 
-/** An end that receives nothing for this long gives up: keepalives fail, data is not acknowledged; ms. */
+/** A connection times out after receiving nothing for this long. */
 export const SILENCE_MS = 15_000
 
-/** A lost packet is repeated after this, then after twice as long, up to the maximum; ms. */
+/** A lost packet is retransmitted after `firstMs`. The delay doubles up to `mostMs`. */
 export const RETRANSMISSION = { firstMs: 200, mostMs: 3200 } as const

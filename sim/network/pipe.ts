@@ -1,10 +1,10 @@
 /**
- * A connection in one direction. All planes share it, as they share one of TCP: a frame that is slow, or lost and repeated, holds back
- * all later ones. Credit is returned as in yamux: the receiver announces the consumed bytes of a plane once they are half of its
- * window, so a stopped process stops its senders.
+ * One direction of a connection. All channels share it, as in TCP, so a slow or retransmitted frame blocks all later
+ * frames. Flow control works as in yamux: the receiver returns credit after consuming half of a channel's window. A
+ * paused process therefore blocks its senders.
  *
- * Liveness frames are besides lost for good, late or duplicated, as the link says. That is worse than TCP, so code that tolerates it
- * works with any adapter. A frame never outlives its connection.
+ * Liveness frames can also be dropped, delayed or duplicated. That is worse than TCP, so code that tolerates it works
+ * with any adapter. No frame is delivered after its connection has closed.
  */
 
 import { CopyBuffers } from '../../src/lib/bytes.ts'
@@ -24,11 +24,11 @@ interface Frame {
 }
 
 class Credit {
-  /** Bytes that were sent, and not announced as consumed. */
+  /** Sent bytes for which the receiver has not returned credit yet. */
   inFlightBytes = 0
-  /** The sender was refused, and waits for room. */
+  /** Whether a send was rejected, so that the sender waits for a `drained` event. */
   isWanted = false
-  /** At the receiver: bytes that were consumed, and not announced. */
+  /** Bytes that the receiver has consumed since it last returned credit. */
   takenBytes = 0
 }
 
@@ -40,16 +40,16 @@ export class Pipe {
     bulk: new Credit(),
     calls: new Credit(),
   }
-  /** Each arrival takes the first of these, so that no rounding of instants can change the order. */
+  /** Frames in flight. Each arrival timer takes the oldest frame, so rounding of times cannot reorder them. */
   readonly #flying = new Deque<Frame>()
-  /** Frames behind a lost one, or a link or an end that lets nothing pass. */
+  /** Frames that wait for a retransmission, a blocked link or a socket that is still opening. */
   readonly #waiting = new Deque<Frame>()
   #waitingSince = 0
   #againMs: number = RETRANSMISSION.firstMs
   #again: { cancel(): void } | undefined
   /** When the present transfer ends, for links with a limited bandwidth. */
   #wireFreeAt = 0
-  /** When the last frame on its way arrives. */
+  /** Arrival time of the last frame in flight. */
   arrivesAt = 0
 
   constructor(end: Socket) {
@@ -74,7 +74,7 @@ export class Pipe {
     return true
   }
 
-  /** Waiting frames may be able to pass now. */
+  /** Transmits as many waiting frames as possible. */
   flush(): void {
     while (this.#waiting.length > 0) {
       if (!this.#transmit(this.#waiting.peek() as Frame)) {
@@ -94,7 +94,7 @@ export class Pipe {
     this.#waiting.clear()
   }
 
-  /** False if it has to be sent again. */
+  /** Returns false if the frame must be retransmitted. */
   #transmit(frame: Frame): boolean {
     const { link, other, host } = this.#end
     const { clock } = host.switch
@@ -147,7 +147,7 @@ export class Pipe {
     host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
   }
 
-  /** `link`: as it was when the frame was sent. */
+  /** `link` is the link's state at the time when the frame was sent. */
   #arrive({ plane, bytes }: Frame, link: LinkState): void {
     if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#taken(plane, bytes.length))
     const { clock } = this.#end.host.switch

@@ -1,7 +1,6 @@
 /**
- * SimulatedSwitch: the network between the simulated hosts. It has the hosts by address, and the present state of the link
- * of each ordered pair. Faults are disturbances over sets of hosts, not state per link: a partition of a thousand hosts is
- * one entry, and costs its connections nothing while nothing changes.
+ * The network between the simulated hosts. It finds hosts by address and computes the state of each link. A fault is
+ * stored as one rule over two sets of hosts, so a partition of a thousand hosts needs no per-link state.
  */
 
 import { invariant } from '../../src/errors.ts'
@@ -68,7 +67,9 @@ export class SimulatedSwitch implements Switch {
     return this.#hosts.get(address)
   }
 
-  /** Makes the links from each of `from` to each of `to` worse, until the returned function is called. */
+  /**
+   * Applies a fault to all links from the hosts in `from` to the hosts in `to`. Returns a function that ends the fault.
+   */
   disturb(from: Iterable<SimulatedHost>, to: Iterable<SimulatedHost>, disturbance: Disturbance): () => void {
     const rule = { from: new Set(from), to: new Set(to), disturbance }
     this.#rules.add(rule)
@@ -78,7 +79,7 @@ export class SimulatedSwitch implements Switch {
     }
   }
 
-  /** Cuts two groups off from each other, both ways, until the returned function is called. */
+  /** Partitions two groups of hosts in both directions. Returns a function that ends the partition. */
   partition(one: Iterable<SimulatedHost>, other: Iterable<SimulatedHost>): () => void {
     const [a, b] = [[...one], [...other]]
     const there = this.disturb(a, b, { cut: true })
@@ -89,7 +90,7 @@ export class SimulatedSwitch implements Switch {
     }
   }
 
-  /** Ends all disturbances. */
+  /** Ends all link faults. */
   heal(): void {
     for (const rule of [...this.#rules]) {
       this.#rules.delete(rule)
@@ -112,8 +113,8 @@ export class SimulatedSwitch implements Switch {
   }
 
   /**
-   * A packet that is repeated until it has passed, as a kernel does with a handshake or a close. For rare packets: frames
-   * have their own paths. Nothing more happens once `isOver`.
+   * Sends a control packet, such as a handshake or reset. Retransmits it until it arrives or `isOver` returns true.
+   * Data frames use `Pipe` instead.
    */
   packet(
     kind: PacketKind,

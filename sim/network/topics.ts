@@ -1,6 +1,6 @@
 /**
- * The Topics port of one simulated process: subscriptions and messages are packets over its connections, each with the loss and the
- * latency of its link; a connection keeps the order of its messages. A process without subscribers sends none.
+ * The Topics (publish/subscribe) port of one simulated process. Subscriptions and messages are subject to the loss and
+ * latency of their link. Messages are ordered per connection, and are sent only to subscribers.
  */
 
 import type { TopicEvents, Topics } from '../../src/ports/network.ts'
@@ -11,11 +11,11 @@ export class SimulatedTopics implements Topics {
   readonly #network: HostedNetwork
   readonly #wanted = new Set<string>()
   /**
-   * By connection: the topics that its peer is subscribed to. Of two with one peer the newer may have told them before the end of the older
-   * one is known here.
+   * The peers' subscriptions. They are keyed by socket, because a peer can subscribe over a new connection before its
+   * old one is known to be closed.
    */
   readonly #heard = new Map<Socket, Set<string>>()
-  /** By connection: its messages on their way, and when the last of them arrives. */
+  /** The messages in flight on each socket, and the arrival time of the last one. */
   readonly #flying = new WeakMap<
     Socket,
     { arrivesAt: number; readonly messages: [topic: string, bytes: Uint8Array][] }
@@ -67,7 +67,7 @@ export class SimulatedTopics implements Topics {
     }
   }
 
-  // --- for the network, and for the peers
+  // --- called by the network and by peers
 
   connected(end: Socket): void {
     for (const topic of this.#wanted) this.#tell(end, topic)
@@ -91,7 +91,7 @@ export class SimulatedTopics implements Topics {
     if (this.#wanted.has(topic)) this.#events?.message(topic, bytes)
   }
 
-  /** Tells the peer whether this node wants the topic, as it is when the packet arrives. */
+  /** Sends a subscription update to the peer. The update carries the subscription's state at the time of arrival. */
   #tell(end: Socket, topic: string): void {
     const { other, host } = end
     const isOver = (): boolean => end.state === 'closed' || other.state === 'closed'

@@ -1,20 +1,20 @@
-/** The traffic of a host's frames per plane, over all lives of its process. */
+/** Traffic counters of one host, per channel and across process restarts. */
 
 import type { Plane } from '../../src/ports/network.ts'
 
 /**
- * Bytes around each frame that travels alone: IP 20, TCP with timestamps 32, Noise's length and tag 18, yamux's header 12.
- * Frames that are sent together share some of it; retransmissions and acknowledgements aren't counted.
+ * Protocol overhead of a single frame: IP 20, TCP with timestamps 32, Noise length and tag 18, yamux header 12.
+ * Batching, retransmissions and acknowledgements are ignored.
  */
 export const FRAME_OVERHEAD_BYTES = 82
 
 interface PlaneTraffic {
   sentFrames: number
-  /** With the overhead, like the others. */
+  /** All byte counts include the protocol overhead. */
   sentBytes: number
   receivedFrames: number
   receivedBytes: number
-  /** Frames from this host that a link lost; on the ordered planes each attempt counts. */
+  /** Outgoing frames that were lost. On reliable channels, each lost retransmission also counts. */
   lostFrames: number
 }
 
@@ -25,7 +25,7 @@ export class Traffic {
     bulk: none(),
     calls: none(),
   }
-  /** Dials from this host. */
+  /** Number of outgoing connection attempts. */
   dials = 0
 
   sent(plane: Plane, bytes: number): void {

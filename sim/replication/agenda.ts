@@ -1,4 +1,4 @@
-/** Virtual time without promises, so that a world of some minutes runs in some milliseconds. */
+/** A synchronous event queue in virtual time. It avoids promises, so that minutes can be simulated in milliseconds. */
 
 interface Item {
   readonly at: number
@@ -25,7 +25,7 @@ export class Agenda {
     heap[i] = item
   }
 
-  /** Runs everything due up to then. */
+  /** Runs all events that are due up to the time `at`. */
   until(at: number): void {
     for (let item = this.#heap[0]; item !== undefined && item.at <= at; item = this.#heap[0]) {
       this.#pop()

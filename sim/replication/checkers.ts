@@ -1,4 +1,6 @@
-/** The checkers: they see the clients' history, what handlers did, and the final states, and nothing else. */
+/**
+ * The invariant checkers of the replication explorer. They use only the recorded history and the members' final states.
+ */
 
 import { parseRunId } from '../../src/model/task/ids.ts'
 import { hasEnded } from '../../src/model/task/merge.ts'
@@ -22,7 +24,7 @@ export function check(world: Cluster, when: 'healed' | 'end'): string[] {
   ]
 }
 
-/** A8: each range has one armed owner, the same for all stores. */
+/** Invariant A8: each range has exactly one active owner. */
 function oneOwner(world: Cluster): string[] {
   const found: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
@@ -33,7 +35,7 @@ function oneOwner(world: Cluster): string[] {
   return found
 }
 
-/** The stores of a list have the same records, and no other store has any. */
+/** Checks that all replicas of a range have the same records, and that no other member has any. */
 function converged(world: Cluster): string[] {
   const found: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
@@ -83,7 +85,7 @@ function opsOf(world: Cluster): Map<string, Op[]> {
   return byId
 }
 
-/** In a partition each side may have acknowledged one, and neither knows of the other's: they are concurrent. */
+/** Whether the two calls may have been acknowledged on different sides of a partition, which makes them concurrent. */
 function isOfOtherSide({ options }: Cluster, op: Op, last: Op): boolean {
   return mayBeCut(options.mix) && op.outcome === 'done' && op.list !== last.list
 }
@@ -106,9 +108,10 @@ function durable(world: Cluster): string[] {
           op.kind === 'pause' ||
           isOfOtherSide(world, op, last)),
     )
-    // With concurrent or later operations it is undefined which of them counts.
+    // If there are concurrent or later operations, any of them may win.
     if (others.length > 0) continue
-    // An unsure owner may have accepted it without an earlier one, whose version may win.
+    // An unsure owner (one activated without a quorum) may have missed an earlier call, whose version can win the
+    // merge.
     if (world.history.unsure > 0 && ops.some(op => op !== last && op.kind !== 'trigger')) continue
     for (const instant of last.instants) {
       if (!done.has(`${id} ${instant}`)) found.push(`durability: ${id} of ${instant} never ran to its end`)
@@ -128,8 +131,9 @@ function followedUp(world: Cluster): string[] {
 }
 
 /**
- * A store that became owner after an acknowledgement, and was sure, has the acknowledged change. In a partition a list may exist
- * on the other side only, with stand-ins unknown here: its acknowledgement counts as late, and may be missed.
+ * Whether the owner that started a run must have had an acknowledged change. It must if it activated with a quorum
+ * after the acknowledgement. The exception is a change acknowledged under a replica list that existed only on the other
+ * side of a partition.
  */
 function knew(world: Cluster, start: Start, ackedAt: number, list: string): boolean {
   if (start.unsure || !(start.actingSince > ackedAt)) return false
@@ -164,7 +168,7 @@ function isCalm(world: Cluster): boolean {
   return world.options.mix === 'calm'
 }
 
-/** A store answers that a task does not exist only if it knows: the task may have been acknowledged. */
+/** Checks that no member reports an acknowledged, unfinished task as nonexistent. */
 function absent(world: Cluster): string[] {
   if (mayBeCut(world.options.mix) || world.history.unsure > 0) return []
   const found: string[] = []
@@ -176,7 +180,7 @@ function absent(world: Cluster): string[] {
     const cancels = ops.filter(op => op.kind === 'cancel')
     if (cancels.some(({ outcome }) => outcome === 'done')) continue
     for (const op of ops) {
-      // A cancel that was carried out and not confirmed yet may be lost; until then the store says that there is no task.
+      // An unacknowledged cancellation hides the task, even if the cancellation is lost later.
       if (cancels.some(({ invokedAt }) => invokedAt < op.answeredAt)) continue
       if (op.outcome !== 'absent' || op.invokedAt <= create.answeredAt || op.answeredAt >= endedAt) continue
       found.push(`absent: ${op.kind} of ${id} at ${op.answeredAt}, created at ${create.answeredAt}`)
@@ -185,7 +189,7 @@ function absent(world: Cluster): string[] {
   return found
 }
 
-/** No second run after an acknowledged completion; without faults none at all. */
+/** Checks that no run restarts after its completion was acknowledged. Without faults, no run may start twice. */
 function ranOnce(world: Cluster): string[] {
   const found: string[] = []
   const { starts, completions } = world.history
@@ -213,7 +217,7 @@ function ranOnce(world: Cluster): string[] {
   return found
 }
 
-/** An unsure owner may not remember a repeated request, and create its task again after it has ended and gone. */
+/** An owner that activated without a quorum may not recognize a retried request, and may recreate a finished task. */
 function madeTwice(world: Cluster, id: string): boolean {
   const { history } = world
   if (history.unsure === 0) return false
@@ -221,7 +225,7 @@ function madeTwice(world: Cluster, id: string): boolean {
   return history.ops.some(op => op.id === id && op.kind === 'create' && !(op.answeredAt < op.invokedAt + 450))
 }
 
-/** The follow-up of a run that two stores began without knowing of each other: each creates it. */
+/** Whether the task is a follow-up of a run that two members started independently. Both may create it. */
 function isOfTwoRuns({ history }: Cluster, id: string): boolean {
   const run = parseRunId(id.slice(0, id.lastIndexOf('/')))
   if (run === undefined) return false
@@ -229,10 +233,10 @@ function isOfTwoRuns({ history }: Cluster, id: string): boolean {
   return starts.some(each => each.unsure) && new Set(starts.map(({ store }) => store)).size > 1
 }
 
-/** One request creates one task: an id that was created once has one life. */
+/** Checks that a task ID has no more generations than create requests. */
 function madeOnce(world: Cluster): string[] {
   const found: string[] = []
-  // Two owners at once, each by its view, may each carry the request out.
+  // Under faults, two concurrent owners may both execute the request.
   if (!isCalm(world)) return found
   const lives = new Map<string, Set<number>>()
   for (const { id, life } of world.history.starts) {
@@ -248,7 +252,7 @@ function madeOnce(world: Cluster): string[] {
   return found
 }
 
-/** A5: no store starts a run of a range that it does not own. */
+/** Invariant A5: a member starts runs only in ranges that it owns. */
 function fenced(world: Cluster): string[] {
   return world.history.starts
     .filter(start => !start.fenced)

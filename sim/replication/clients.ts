@@ -1,4 +1,4 @@
-/** Callers: each makes a request once, and repeats the same bytes, at any store, until it has an answer. */
+/** The explorer's clients. They resend each request unchanged to random members until they get a response. */
 
 import { ByteWriter } from '../../src/lib/bytes.ts'
 import { writeDefinition } from '../../src/model/task/definition.ts'
@@ -40,7 +40,7 @@ export class Clients {
     for (let i = 0; i < count; i++) agenda.after(100 + random.float() * (stormMs - 100), () => this.#act())
   }
 
-  /** Makes one call, first at the given store, if any; without an answer it is repeated at others. */
+  /** Makes a call, first at `store` if given. Retries go to random members. */
   call(kind: OpKind, id: string, store?: string, task: Partial<Task> = {}): Op {
     if (kind === 'create') return this.#schedule(id, { ...PLAIN, at: this.#world.wall, ...task }, store)
     const op = this.#op(kind, id, [], 0, false)
@@ -56,7 +56,7 @@ export class Clients {
       return this.#create(`t${this.#isGenerated++}`, random.float() < 0.2)
     if (dice < 0.6) return this.#create(known, false)
     if (dice < 0.65) {
-      // Created again as soon as it may have ended.
+      // Recreate the same ID several times, around the time when the task finishes.
       const id = `c${this.#isGenerated++}`
       this.#create(id, false, true)
       for (let i = 1; i < 4; i++)
@@ -84,7 +84,7 @@ export class Clients {
   #create(id: string, isGenerated: boolean, isShort = false): void {
     const { random, wall } = this.#world
     if (!this.#ids.includes(id) && !isGenerated) this.#ids.push(id)
-    // Callers' clocks differ.
+    // Simulate clock skew between callers.
     const skewMs = isShort ? 4000 : 400
     const madeAt = Math.floor(wall + (random.float() - 0.5) * skewMs)
     const isRecurring = !isShort && random.float() < 0.3

@@ -1,4 +1,4 @@
-/** The simulated stores with their disks, clocks, network and membership. Clients, faults and checkers act on it. */
+/** The explorer's simulated members, with their disks, clocks, network and membership. */
 
 import { rangeOf } from '../../src/lib/hash.ts'
 import { Actors } from '../../src/model/task/versions.ts'
@@ -15,14 +15,14 @@ import { Process, type ProcessEnvironment, type Site } from './process.ts'
 import { MemberTable } from './view.ts'
 
 const WALL = 1_700_000_000_000
-/** The greatest difference of a store's clock. */
+/** Maximum clock skew of a member. */
 const SKEW_MS = 200
 const TICK_MS = 60
 const PROBE_MS = 150
 const AWAY_MS = 900
 const GONE_MS = 2500
 
-/** Times of the protocol that all fit into a world of some seconds. */
+/** Protocol timeouts and limits, scaled down to fit a simulation of a few seconds. */
 const PROTOCOL: ReplicationOptions = {
   ...REPLICATION_DEFAULTS,
   log: { changesMax: 40, bytesMax: 64 * 1024 },
@@ -34,7 +34,7 @@ const PROTOCOL: ReplicationOptions = {
   askMs: 100,
   resendMs: 200,
   digestMs: 400,
-  // Longer than a world: the protocol must not rely on these.
+  // These intervals exceed the simulation's duration, because correctness must not depend on them.
   digestIdleMs: 60_000,
   treeMs: 30 * 60_000,
   overdueMs: 700,
@@ -63,7 +63,7 @@ export class Cluster implements ProcessEnvironment {
     this.network = new LossyNetwork(this)
   }
 
-  /** In every other world ended runs are forgotten once all stores have them. */
+  /** With odd seeds, finished runs are pruned once all replicas have them. */
   get prunes(): boolean {
     return this.options.seed % 2 === 1
   }
@@ -72,7 +72,7 @@ export class Cluster implements ProcessEnvironment {
     return WALL + this.agenda.now
   }
 
-  /** An instant of any store's clock as agenda time, by when it has passed. */
+  /** Converts any member's wall-clock reading to the earliest virtual time at which it can have been taken. */
   agendaAt(wall: number): number {
     return wall - WALL - SKEW_MS
   }
@@ -101,9 +101,9 @@ export class Cluster implements ProcessEnvironment {
     return [...this.sites.values()].filter(site => site.process?.isUp === true)
   }
 
-  // --- stores
+  // --- members
 
-  /** Starts the founders, which know of each other. */
+  /** Starts the initial members, which all know each other. */
   begin(): void {
     const founders: Site[] = []
     for (let i = 0; i < this.options.stores; i++)
@@ -142,7 +142,7 @@ export class Cluster implements ProcessEnvironment {
     return site
   }
 
-  /** Admits a new store by an existing one. */
+  /** Adds a new member, which joins through the existing member `by`. */
   admit(by: Site, entries: Entry[] = []): Site {
     const table = new MemberTable()
     table.exchange(by.table)
@@ -191,7 +191,7 @@ export class Cluster implements ProcessEnvironment {
     return isSlow ? 50 + 400 * this.random.float() : 0.2 + 2 * this.random.float()
   }
 
-  /** 0: at once. In a third of all worlds everything is in memory. */
+  /** Draws a read latency, where 0 means synchronous. In a third of the seeds, all reads are synchronous. */
   readMs(store: string): number {
     if (this.options.seed % 3 === 0 || this.random.float() < 0.3) return 0
     const site = this.sites.get(store)
@@ -238,7 +238,7 @@ export class Cluster implements ProcessEnvironment {
     return isOpen(a.disk.store, b.disk.store) && isOpen(b.disk.store, a.disk.store)
   }
 
-  /** A store refutes a view in which it is away before it takes it. */
+  /** Passes the new view to the process. A member that is listed as unreachable refutes that first. */
   #tellView(site: Site): void {
     const { process, table, disk } = site
     const own = table.members.get(disk.store)
@@ -266,7 +266,7 @@ export class Cluster implements ProcessEnvironment {
 
   // --- invariants
 
-  /** A1: a dot names one change, ever. */
+  /** Invariant A1: a dot (actor and sequence number) never identifies two different changes. */
   checkDot(range: number, actor: number, n: number, bytes: Uint8Array): void {
     const key = `${range} ${actor} ${n}`
     const before = this.#dots.get(key)
@@ -277,6 +277,6 @@ export class Cluster implements ProcessEnvironment {
       )
   }
 
-  /** For debugging: every message, as it is sent. */
+  /** Debugging hook that is called for every sent message. */
   saw: (from: string, to: string, message: ReplicationMessage) => void = () => {}
 }

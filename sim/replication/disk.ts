@@ -1,4 +1,4 @@
-/** A journal as a disk has it: synced entries survive a crash, and a random part of the others. */
+/** A simulated journal on disk. A crash preserves all synced entries and a random prefix of the unsynced ones. */
 
 import type { RangeState } from '../../src/protocols/replication/replica-host.ts'
 import type { Agenda } from './agenda.ts'
@@ -30,7 +30,7 @@ export class Disk {
     this.synced = entries.length
   }
 
-  /** A crash: keeps `extra` of the entries that were not synced, in order. */
+  /** Simulates a crash that preserves only the first `extra` unsynced entries. */
   cut(extra: number): void {
     this.entries.length = Math.min(this.entries.length, this.synced + extra)
     this.synced = this.entries.length
@@ -81,7 +81,7 @@ export class Commits {
   }
 }
 
-/** The states of the ranges at the end of a journal. */
+/** Replays journal entries and returns the final state of each range. */
 export function statesOf(entries: readonly Entry[]): Map<number, RangeState> {
   const states = new Map<number, RangeState>()
   for (const entry of entries) {

@@ -1,6 +1,7 @@
 /**
- * The engine's part in the ranges that it owns, as far as the protocol needs it: it starts due runs, writes ends, and carries out
- * calls. It changes drafts: each written change is applied to its own record as on any other store.
+ * A minimal engine that drives the replication protocol. In the ranges that it owns, it starts due runs, records
+ * completions and executes calls. It edits a draft of a record, and then applies the resulting change as any other
+ * replica would.
  */
 
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
@@ -19,7 +20,7 @@ import type { Environment } from './environment.ts'
 import type { Completion, Op } from './history.ts'
 import { type Records, requestKey } from './records.ts'
 
-/** A running attempt of another store counts as lost after this time. */
+/** A new owner treats the previous owner's running attempts as lost after this time. */
 const ORPHAN_MS = 400
 
 const NOT_ACTING: Acting = { since: Number.NaN, unsure: true, lists: new Map() }
@@ -40,7 +41,7 @@ export interface Request {
   readonly n: number
   readonly madeAt: number
   readonly definition: Uint8Array | undefined
-  /** The request was sent before, and may have been carried out. */
+  /** Whether this is a retry, so that the request may already have been executed. */
   readonly isRepeated: boolean
 }
 
@@ -61,10 +62,13 @@ interface EngineHost {
 }
 
 export interface Acting {
-  /** When activation began: the owner must have what was acknowledged before. */
+  /** When activation began. The owner must have every change that was acknowledged earlier. */
   readonly since: number
   readonly unsure: boolean
-  /** The lists that it knew, each with the time up to which it counts: later acknowledgements under it may be missing here. */
+  /**
+   * The replica lists that the owner knew, each with a cutoff time. The owner may lack changes acknowledged under a
+   * list after its cutoff.
+   */
   readonly lists: ReadonlyMap<string, number>
 }
 
@@ -78,7 +82,7 @@ export class Engine {
     this.#process = process
   }
 
-  /** An attempt of the range runs here. */
+  /** Whether this process is running an attempt in the range. */
   isBusy(range: number): boolean {
     for (const key of this.#executing) if (key.startsWith(`${range} `)) return true
     return false
@@ -118,7 +122,8 @@ export class Engine {
     draft.fired++
     const { everyMs, count } = payloadOf(draft.definition)
     draft.next = everyMs > 0 && draft.fired < count ? instant + everyMs : NEVER
-    // An occurrence is the same in every version: another writer's first version may reach an instant that has run.
+    // Occurrences are shared between versions of a task, so another writer's version may reach one that already has a
+    // run.
     if (known !== undefined) {
       this.#update(range, draft, { times: true })
       return
@@ -197,7 +202,10 @@ export class Engine {
 
   // --- follow-ups
 
-  /** Created before the completion that asks for it: a store that has that has this too. */
+  /**
+   * Writes a follow-up before its parent's completion, so that every replica with the completion also has the
+   * follow-up.
+   */
   #followUp(source: number, runId: string, instant: number, k: number): string {
     const id = `${runId}/${k}`
     const { made: records } = this.#process
@@ -250,7 +258,7 @@ export class Engine {
 
   // --- calls
 
-  /** False if this store can't take the call. */
+  /** Executes a call. Returns false if this member cannot accept it. */
   call(request: Request, reply: Reply): boolean {
     const { op } = request
     const { world, made: records, replication } = this.#process
@@ -315,7 +323,7 @@ export class Engine {
     return this.#update(range, draft, { register: 'paused', request: mark })
   }
 
-  /** Creates a task, a new life of its id, or a new definition of it. */
+  /** Creates a task or a new generation of it, or replaces its definition. */
   #create(range: number, definition: Definition, before: TaskRecord | undefined): Dot {
     const { made: records, replication, world } = this.#process
     const replica = replication.replica(range) as RangeReplica
@@ -380,7 +388,7 @@ function definitionFrom(bytes: Uint8Array): Definition {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** A follow-up's requestId follows from its run: a repeated attempt asks for the same task. */
+/** Derives a follow-up's caller ID from its parent run, so that repeated attempts produce the same request ID. */
 function callerOf(runId: string): Uint8Array {
   const bytes = new Uint8Array(8)
   const view = new DataView(bytes.buffer)

@@ -12,18 +12,18 @@ export interface WorldOptions {
   readonly replicas: number
   readonly ranges: number
   readonly mix: Mix
-  /** Stores without a disk. None of them may start again: it would be another store. */
+  /** Members without a disk. They must not be restarted, because a restart would give them a new identity. */
   readonly memoryOnly?: readonly string[]
-  /** The phase with faults. */
+  /** Duration of the phase with faults. */
   readonly stormMs: number
-  /** The phase without. */
+  /** Duration of the fault-free recovery phase. */
   readonly healMs: number
 }
 
-/** The mixes of faults, of which a seed draws one. */
+/** The default fault mixes. The seed selects one. */
 export const MIXES = ['calm', 'crashes', 'cuts', 'moves', 'storm'] as const
 
-/** Only on request: drawing them as well would change the worlds of all seeds. */
+/** Mixes that run only with `--mix`. Adding them to `MIXES` would change the behaviour of existing seeds. */
 export const FURTHER_MIXES = ['parts', 'clogs', 'returns'] as const
 
 export type Mix = (typeof MIXES)[number] | (typeof FURTHER_MIXES)[number]

@@ -1,4 +1,4 @@
-/** The faults of a world, and their times. */
+/** Schedules and injects the faults of the replication explorer. */
 
 import type { Cluster } from './cluster.ts'
 import type { Site } from './process.ts'
@@ -59,7 +59,7 @@ export class Faults {
     }
   }
 
-  /** Unless the world is healed by then. */
+  /** Calls `run` after `ms`, unless the fault phase has ended by then. */
   #later(ms: number, run: () => void): void {
     this.#world.agenda.after(ms, () => {
       if (!this.#isOver) run()
@@ -83,7 +83,7 @@ export class Faults {
         return
       case 'slow-crash':
       case 'slow-power': {
-        // Other stores may have changes that are not on this disk yet.
+        // Slow the disk before the crash, so that peers receive changes that this member has not synced.
         const hit = kind === 'slow-crash' ? [site] : up
         for (const each of hit) each.slowUntil = agenda.now + 700
         return this.#later(200 + random.float() * 500, () => {
@@ -91,7 +91,7 @@ export class Faults {
         })
       }
       case 'lone-wipe': {
-        // While it is alone it must acknowledge nothing: no other store would have it.
+        // An isolated member must not acknowledge writes. Wiping its disk exposes any that it did acknowledge.
         for (const other of up) {
           if (other === site) continue
           network.cut(site.disk.store, other.disk.store)
@@ -138,7 +138,7 @@ export class Faults {
     }
   }
 
-  /** Cuts two stores off from the others, then two others, and so on: lists take over from lists that they never hear of. */
+  /** Isolates one random pair of members after another, so that new replica lists succeed lists that they never saw. */
   #part(times: number): void {
     const { network, agenda, random } = this.#world
     network.heal()
@@ -154,7 +154,10 @@ export class Faults {
     agenda.after(600 + random.float() * 1500, () => this.#part(times - 1))
   }
 
-  /** Messages to the store arrive in one burst: answers to old questions, from stores of which one is down by then. */
+  /**
+   * Delays all messages to a member and delivers them in a burst. They include stale responses, possibly from a peer
+   * that has since crashed.
+   */
   #clog(site: Site, up: readonly Site[]): void {
     const { network, agenda, random } = this.#world
     const ms = 1000 + random.float() * 3000
@@ -169,7 +172,10 @@ export class Faults {
     this.#later(ms - 100 * random.float(), () => this.#down(next, 500 + random.float() * 3000))
   }
 
-  /** Other stores keep its ranges while it is away, and delete them when it is back; they start again, and it leaves. */
+  /**
+   * Takes a member down long enough for others to replicate its ranges, which they delete when it returns. Then
+   * restarts the others and makes the member leave.
+   */
   #return(site: Site): void {
     const { random } = this.#world
     const ms = 3000 + random.float() * 1500
@@ -197,7 +203,7 @@ export class Faults {
     this.#later(500, () => this.#world.remove(site.disk.store))
   }
 
-  /** At most one disk is lost: with two, an acknowledged change may be lost. */
+  /** Wipes or rolls back at most one disk per simulation, because losing two may lose an acknowledged change. */
   #loseDisk(kind: 'wipe' | 'rollback', site: Site): void {
     const world = this.#world
     if (this.#disksLost > 0) return

@@ -1,29 +1,29 @@
-/** Known bugs in the rest of the engine, set by the hunt for mutants only. */
+/** Switches that inject bugs into the explorer's simplified engine. Only mutation testing sets them. */
 
 import type { mergeRecords } from '../../src/model/task/merge.ts'
 import type { TaskRecord } from '../../src/model/task/record.ts'
 
 export interface Flaws {
-  /** Before a change is applied to a record. */
+  /** Called before a change is applied to a record. */
   before?(record: TaskRecord): void
-  /** After it. */
+  /** Called after a change is applied to a record. */
   applied?(record: TaskRecord): void
-  /** Instead of the merge of a copied record. */
+  /** Replaces the function that merges a copied record. */
   merge?: typeof mergeRecords
-  /** Lives of dropped records are not remembered. */
+  /** Forgets the generation numbers of dropped records. */
   forgetsLives?: boolean
-  /** A start takes the actor of the start before. */
+  /** Reuses the previous actor ID after a restart. */
   repeatsActor?: boolean
   /** A rolled-back disk keeps its store id. */
   keepsRolledBack?: boolean
   /** Follow-ups are never relayed. */
   relaysNothing?: boolean
-  /** W is a majority of the live. */
+  /** Computes the write quorum from the live members only. */
   countsLive?: boolean
-  /** A crash takes the boot back that was raised at the start. */
+  /** Loses the increment of the boot counter in a crash. */
   losesBoot?: boolean
-  /** Requests are not remembered. */
+  /** Disables request deduplication. */
   forgetsRequests?: boolean
-  /** Known requests are acknowledged at once. */
+  /** Acknowledges a duplicate request without waiting for replication. */
   trustsKnown?: boolean
 }

@@ -1,4 +1,4 @@
-/** Events as clients and handlers saw them. The checkers read this, and the final states, and nothing else. */
+/** The events that the explorer's clients and handlers observed, recorded for the checkers. */
 
 export type OpKind = 'create' | 'cancel' | 'pause' | 'resume' | 'trigger'
 
@@ -7,15 +7,15 @@ export interface Op {
   readonly id: string
   readonly request: string
   readonly invokedAt: number
-  /** The instant of the first answer; NaN: there was none. */
+  /** Time of the first response, or NaN if there was none. */
   answeredAt: number
   outcome: 'done' | 'absent' | undefined
   life: number
-  /** The list under which the answer was given. */
+  /** The range's replica list at the time of the response. */
   list: string
-  /** When all of the list and the former lists had it; NaN: not known. */
+  /** When all current and former replicas had the change, or NaN if unknown. */
   firmAt: number
-  /** Of a create: its instants, and how many follow-ups each completion has. */
+  /** For a create call, the task's occurrences. */
   readonly instants: readonly number[]
   readonly followUps: number
   readonly isGenerated: boolean
@@ -28,11 +28,11 @@ export interface Start {
   readonly manual: boolean
   readonly store: string
   readonly at: number
-  /** When that store acquired the range, and whether it was unsure. */
+  /** When the member acquired the range. `unsure` is true if it activated without a quorum. */
   readonly actingSince: number
   readonly unsure: boolean
   readonly fenced: boolean
-  /** The lists that it knew when it acquired the range, each with the time up to which it counts (process.ts). */
+  /** The replica lists that the member knew when it acquired the range, each with its cutoff time (see process.ts). */
   readonly lists: ReadonlyMap<string, number>
 }
 
@@ -43,9 +43,9 @@ export interface Completion {
   readonly manual: boolean
   readonly at: number
   readonly store: string
-  /** NaN: never. */
+  /** When the completion was acknowledged, or NaN if it never was. */
   ackedAt: number
-  /** The list under which it was acknowledged. */
+  /** The range's replica list at the time of the acknowledgement. */
   list: string
   readonly followUps: readonly string[]
 }
@@ -60,10 +60,10 @@ export class History {
   readonly starts: Start[] = []
   readonly completions: Completion[] = []
   readonly faults: Fault[] = []
-  /** Invariants that were broken on the way. */
+  /** Invariant violations detected while the simulation ran. */
   readonly broken: string[] = []
   unsure = 0
-  /** Follow-ups created by an unsure owner: another owner may have created them as well. */
+  /** Follow-ups created by an owner that activated without a quorum. Another owner may also have created them. */
   readonly relayedUnsure = new Set<string>()
 
   fault(kind: string, at: number): void {

@@ -1,6 +1,6 @@
 /**
- * The explorer of replication: `--seeds N [--seed FIRST] [--mix NAME]` prints each seed that fails; `--mutants [--only NAME]`
- * puts in one known bug after the other, and prints after how many seeds it was found.
+ * Entry point of the replication explorer. `--seeds N [--seed FIRST] [--mix NAME]` prints each failing seed. `--mutants
+ * [--only NAME]` injects one bug at a time, and prints how many seeds it took to detect.
  */
 
 import { parseArgs } from 'node:util'

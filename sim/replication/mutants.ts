@@ -1,7 +1,6 @@
 /**
- * The known bugs of replication, and the hunt for them: each must be found by a checker within some seeds, and breaks a rule of
- * docs/internals/simulator.md. A mutant is a patched method, or a flaw of the engine that the explorer stands in for; src has no switches
- * for them.
+ * Mutation testing of replication (docs/internals/simulator.md). Each mutant breaks one protocol rule, and a checker
+ * must detect it. A mutant patches a method or enables a bug in the explorer's engine, so `src` needs no test switches.
  */
 
 import { NOT_YET, type TaskRecord } from '../../src/model/task/record.ts'
@@ -23,16 +22,16 @@ import { runSeed } from './world.ts'
 interface ReplicationMutant {
   readonly name: string
   readonly breaks: string
-  /** The mix that shows it soonest; undefined: any. */
+  /** The mix that exposes the bug fastest. By default, the seed selects a mix. */
   readonly mix?: Mix
   readonly flaws?: Flaws
-  /** Puts the bug in; returns a function that takes it out. */
+  /** Injects the bug. Returns a function that removes it. */
   apply?(): () => void
 }
 
 type Method<T> = { [K in keyof T]: T[K] extends (...args: never[]) => unknown ? K : never }[keyof T]
 
-/** Replaces a method; `original` is the method before. */
+/** Replaces a method with the result of `make`. Returns a function that restores the original. */
 function patch<T extends object, K extends Method<T> & string>(
   of: T,
   name: K,

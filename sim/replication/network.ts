@@ -1,4 +1,6 @@
-/** Links between stores: late, lossy, doubled, out of order, and cut, each direction for itself. */
+/**
+ * The explorer's network. It can delay, drop, duplicate and reorder messages, and partition each direction separately.
+ */
 
 import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
 import type { Environment } from './environment.ts'
@@ -15,9 +17,9 @@ interface NetworkEnvironment extends Environment {
 
 export class LossyNetwork {
   readonly #world: NetworkEnvironment
-  /** `from to` */
+  /** Partitioned links, keyed as `"<from> <to>"`. */
   readonly #cut = new Set<string>()
-  /** `from to`: until when messages wait. */
+  /** The time until which each congested link holds its messages, keyed as `"<from> <to>"`. */
   readonly #clogged = new Map<string, number>()
   lossOf = 0
   doubleOf = 0
@@ -36,7 +38,7 @@ export class LossyNetwork {
     return this.#cut.has(`${from} ${to}`)
   }
 
-  /** Messages sent until then arrive then: connections stay. */
+  /** Holds all messages on the link until the given time, without breaking the connection. */
   clog(from: string, to: string, until: number): void {
     this.#clogged.set(`${from} ${to}`, until)
   }
@@ -74,7 +76,7 @@ export class LossyNetwork {
     const delay = random.float() < this.slowOf ? 20 + 400 * random.float() : 0.3 + 2 * random.float()
     agenda.after(this.#clogMs(from, to) + delay, () => {
       const now = this.#world.process(to)
-      // A connection ends with the process.
+      // Drop the message if the receiver has crashed or restarted since it was sent.
       if (now === undefined || now !== receiver || !now.isUp || this.isCut(from, to)) return
       now.receive(from, message)
     })

@@ -1,4 +1,4 @@
-/** One start of a store: hosts the real replication over a simulated disk and network. */
+/** One incarnation of a member. It runs the real replication protocol on a simulated disk and network. */
 
 import { invariant } from '../../src/errors.ts'
 import { hasEnded } from '../../src/model/task/merge.ts'
@@ -24,7 +24,7 @@ import { Reads } from './reads.ts'
 import { Records } from './records.ts'
 import type { MemberTable, SimView } from './view.ts'
 
-/** Ranges with deferred changes at most. */
+/** Maximum number of ranges with deferred changes. */
 const DEFERRED_MAX = 3
 
 export interface Site {
@@ -61,7 +61,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   readonly isLazy = false
   readonly world: ProcessEnvironment
   readonly disk: Disk
-  /** Without deferred changes. */
+  /** The task records, excluding deferred changes. */
   readonly made: Records
   readonly replication: Replication
   readonly engine: Engine
@@ -71,7 +71,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   readonly #commits: Commits
   readonly #isGenerated = new Map<number, number>()
   readonly #actor: number
-  /** Changes of ranges that it does not own, until their records are needed. */
+  /** Changes to ranges that this member does not own. They are applied when their records are needed. */
   readonly #deferred = new Map<number, ChangeBatch[]>()
   isUp = true
 
@@ -93,7 +93,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
       acquire: (range, unsure) => this.acquire(range, unsure),
       release: range => this.release(range),
       exchangeViews: store => world.exchangeViews(this.store, store),
-      // It ticks all the time.
+      // No wake-up is needed, because the process ticks continuously.
       awake: () => undefined,
       hole: (range, actor, n) =>
         world.history.broken.push(`a hole in range ${range}: ${this.nameOf(actor)} ${n}`),
@@ -104,7 +104,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
       firstNumber: world.random.uint32(),
       states: statesOf(disk.entries),
       withRecords: this.made.withRecords(),
-      // As in the product: a store with anything on its disk has started before.
+      // As in the real engine, only a member with an empty disk can bootstrap.
       isFounder: isFounder && disk.entries.length === 0,
       durable: !world.isMemoryOnly(disk.store),
     })
@@ -129,14 +129,14 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.replication.tick()
   }
 
-  /** `extra`: how many entries that were not synced survive. */
+  /** Crashes the process. `extra` is the number of unsynced journal entries that survive. */
   crash(extra: number): void {
     this.isUp = false
     this.#commits.stop()
     this.disk.cut(extra)
   }
 
-  // --- the host
+  // --- ReplicaHost implementation
 
   now(): number {
     return this.world.wall + this.#skewMs
@@ -216,7 +216,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#deferred.set(range, [...(this.#deferred.get(range) ?? []), batch])
   }
 
-  /** Now and then there is no room. */
+  /** The limit is low, so that simulations also cover the case in which deferring is not possible. */
   mayDefer(): boolean {
     return this.#deferred.size < DEFERRED_MAX
   }
@@ -225,14 +225,13 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return this.#deferred.has(range)
   }
 
-  /** Applies deferred changes. */
   #make(range: number): void {
     for (const batch of this.#deferred.get(range) ?? [])
       for (const { actor, n, bytes } of changesOf(batch)) this.made.apply(range, actor, n, bytes)
     this.#deferred.delete(range)
   }
 
-  /** For checkers: with deferred changes applied. */
+  /** The task records with all deferred changes applied, for the checkers. */
   get records(): Records {
     for (const range of [...this.#deferred.keys()]) this.#make(range)
     return this.made
@@ -242,7 +241,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     return listText(this.replication.replica(range)?.list ?? [])
   }
 
-  /** A change of this process, journaled and applied as on any other store. */
+  /** Journals and applies a local change in the same way as a replicated one. */
   write(range: number, actor: number, n: number, bytes: Uint8Array): void {
     this.world.checkDot(range, actor, n, bytes)
     const { id } = this.made.apply(range, actor, n, bytes)
@@ -252,7 +251,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
 
   adopt(range: number, bytes: Uint8Array): void {
     this.reads.mustHave(range, this.headOf(range, bytes).id)
-    // A record comes by a copy under way, or not at all.
+    // A whole record may arrive only during an active range copy.
     if (this.replication.replica(range)?.activeCopies.incoming === undefined)
       this.world.history.broken.push(`copies: a record of range ${range} comes by a copy that has ended`)
     this.made.adopt(range, bytes)
@@ -301,7 +300,10 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#journal({ kind: 'delete-records', range })
   }
 
-  /** Weaker than rule 7 of docs/internals/replication.md, which asks for the whole list: at least two other stores have it, up or not. */
+  /**
+   * Checks that at least two other members, running or not, have a range before it is deleted here. This is weaker than
+   * rule 7 of docs/internals/replication.md, which requires the whole replica list.
+   */
   #judgeCustody(range: number): void {
     const { sites, history } = this.world
     const applied = this.replication.replica(range)?.applied
@@ -350,13 +352,13 @@ export class Process implements ReplicaRecords, FollowUpHost {
     const replica = this.replication.replica(range)
     const since = replica?.round?.startedAt ?? this.world.agenda.now
     const lists = new Map([[this.listOf(range), Number.POSITIVE_INFINITY]])
-    // Lists that only the asked stores know of count too: their answers have to name them.
+    // Include the replica lists that only the queried members know, because their responses must report those lists.
     const asked = [...(replica?.round?.answers.keys() ?? [])]
     const others = asked.map(store => this.world.process(store)?.replication.replica(range))
     for (const { members, formerAt, retiredAt } of [...others, replica].flatMap(
       each => each?.lists.all ?? [],
     )) {
-      // A retired list may have been the list again since, for other stores.
+      // Other members may have used a retired list again later, so it counts only up to its retirement.
       const isOver = retiredAt >= formerAt
       lists.set(listText(members), isOver ? this.world.agendaAt(retiredAt) : Number.POSITIVE_INFINITY)
     }
@@ -403,7 +405,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   }
 }
 
-/** The context that a store has of a range, or will have when it starts again. */
+/** Returns a member's version vector for a range. For a crashed member, reads it from the synced journal. */
 function contextOf({ process, disk }: Site, range: number): VersionVector | undefined {
   if (process?.isUp === true) return process.replication.replica(range)?.applied
   return statesOf(disk.entries.slice(0, disk.synced)).get(range)?.vector

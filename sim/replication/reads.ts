@@ -1,6 +1,6 @@
 /**
- * Reads of a store's records: some at once, some later and in any order, as from a disk of which a part is in memory. A record
- * that was read is in memory until the call back returns; work on another record breaks an invariant.
+ * Simulates record reads from a partly cached disk. Some complete synchronously, and others later and out of order. A
+ * record stays loaded only during the read's callback. Using a record that is not loaded is a violation.
  */
 
 import type { Environment } from './environment.ts'
@@ -9,7 +9,7 @@ export class Reads {
   readonly #world: Environment
   readonly #store: string
   readonly #isUp: () => boolean
-  /** `range id` of the records that the present call back may use. */
+  /** The records that the current callback may use, keyed as `"<range> <id>"`. */
   readonly #loaded = new Set<string>()
 
   constructor(world: Environment, store: string, isUp: () => boolean) {
@@ -18,7 +18,7 @@ export class Reads {
     this.#isUp = isUp
   }
 
-  /** `find`: called when the records are read; returns the ids of those in memory while `done` runs. */
+  /** Calls `find` when the read completes. The IDs that it returns stay loaded while its `done` callback runs. */
   read(range: number, find: () => { readonly ids: Iterable<string>; readonly done: () => void }): void {
     const run = (): void => {
       if (!this.#isUp()) return

@@ -1,4 +1,4 @@
-/** The records of one process, made from its journal by the rules of src/model/task. */
+/** The task records of one process, built from its journal with the real merge rules in src/model/task. */
 
 import { decodeSnapshot, encodeSnapshot, headOf } from '../../src/engine/store/record-codec.ts'
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
@@ -19,9 +19,9 @@ export class Records {
   readonly #ranges: number
   readonly #flaws: Flaws
   readonly #byRange = new Map<number, Map<string, TaskRecord>>()
-  /** The change that a request made. */
+  /** Maps each executed request to the dot of its change. */
   readonly requests = new Map<string, Dot & { readonly range: number }>()
-  /** Ranges where another store has created a task by a request that had created it here before, and whose record is gone. */
+  /** Ranges in which another member re-executed a create request whose task this member has already dropped. */
   readonly madeAgain = new Set<number>()
 
   constructor(actors: Actors, ranges: number, flaws: Flaws) {
@@ -49,7 +49,7 @@ export class Records {
     return ranges
   }
 
-  /** A follow-up that waits in the range of its run. */
+  /** Whether the record is an undelivered follow-up, which is stored in its parent's range. */
   isOutbox(range: number, id: string): boolean {
     return rangeOf(id, this.#ranges) !== range
   }
@@ -102,7 +102,8 @@ export class Records {
     const other = this.decode(range, bytes)
     const { caller, requestNumber } = other.definition
     const key = requestKey(range, caller, requestNumber)
-    // The list of requests comes with the last chunk; until then this one would seem new.
+    // The request log arrives with the last chunk. Register this request now, so that a retry is recognized before
+    // then.
     const dot = other.dots.find(({ actor }) => actor === other.actor)
     if (dot !== undefined) this.#looksBack(key, other.id, { ...dot, range })
     if (dot !== undefined && !this.requests.has(key)) this.requests.set(key, { ...dot, range })
@@ -129,15 +130,15 @@ export class Records {
     return decodeSnapshot(bytes, range, makeRun, this.#actors)
   }
 
-  /** A copy to change: each written change is applied to the record as on any other store. */
+  /** Returns an editable copy. The stored record changes only when the resulting change is applied. */
   draft(record: TaskRecord): TaskRecord {
     return this.decode(record.range, encodeSnapshot(out, record, this.#actors))
   }
 
-  /** The same text for equal records, whatever the order of their changes. */
+  /** Serializes a record so that equal records compare equal, regardless of the order of their changes. */
   canonical(record: TaskRecord, prunes = false): string {
     const copy = this.draft(record)
-    // Each store forgets ended runs when it knows that all have them, at different times.
+    // Ignore finished runs, because replicas prune them at different times.
     if (prunes) {
       copy.runs = copy.runs.filter(run => copy.isOpen(run))
       copy.closedBefore = []
@@ -179,7 +180,7 @@ export class Records {
   }
 }
 
-/** A follow-up has the same requestId in its own range as in that of its run. */
+/** The key includes the range, because a follow-up has the same request ID in its own range and in its parent's. */
 export function requestKey(range: number, caller: string, n: number): string {
   return `${range} ${caller} ${n}`
 }

@@ -1,4 +1,7 @@
-/** Membership as an oracle: each store has a table of member records, which is merged with others', and places ranges by it. */
+/**
+ * Simplified membership for the explorer. Each member merges its member table with its peers' tables, and derives range
+ * placement from the result.
+ */
 
 import { hash32 } from '../../src/lib/hash.ts'
 import type { ReplicationView } from '../../src/protocols/replication/replica-host.ts'
@@ -8,7 +11,7 @@ interface Member {
   readonly boot: number
   readonly incarnation: number
   readonly state: 'live' | 'away' | 'gone'
-  /** When it was found gone, epoch ms. */
+  /** When the member was declared gone, in epoch ms. */
   readonly at: number
 }
 
@@ -18,7 +21,7 @@ export class MemberTable {
   readonly members = new Map<string, Member>()
   readonly removed = new Set<string>()
 
-  /** True if the record is new. */
+  /** Merges a member record. Returns true if the table changed. */
   join(member: Member): boolean {
     const before = this.members.get(member.store)
     if (before !== undefined) {
@@ -43,7 +46,7 @@ export class MemberTable {
     return news
   }
 
-  /** `ofLive`: a known bug, W from the live stores. */
+  /** Builds a view. `countsLiveOnly` injects a bug that computes the write quorum from the live members only. */
   view(replicas: number, ofLive = false): SimView {
     const stores = [...this.members.values()].filter(({ store }) => !this.removed.has(store))
     const counted = ofLive ? stores.filter(({ state }) => state === 'live') : stores
@@ -83,7 +86,7 @@ export class SimView implements ReplicationView {
       .map(({ store }) => store)
       .sort((a, b) => hash32(`${a} ${range}`) - hash32(`${b} ${range}`))
     const first = walk.slice(0, this.#replicas)
-    // The first store of the same list may change with every store that comes or goes, as balance asks for it.
+    // Rotate the list, because rebalancing can change a range's owner whenever any member joins or leaves.
     const turn = first.length === 0 ? 0 : walk.length % first.length
     const list = [...first.slice(turn), ...first.slice(0, turn)]
     let live = list.filter(store => this.isLive(store)).length
@@ -110,7 +113,7 @@ export class SimView implements ReplicationView {
 
   goneSince(store: string): number | undefined {
     const member = this.#byStore.get(store)
-    // A store that was removed from the roster has handed over all its ranges.
+    // A member that was removed from the roster has handed over all its ranges.
     if (member === undefined) return Number.NEGATIVE_INFINITY
     return member.state === 'gone' ? member.at : undefined
   }

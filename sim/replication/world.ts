@@ -28,11 +28,11 @@ export class World extends Cluster {
   }
 }
 
-/** The world of a seed; undefined options are drawn by the seed. */
+/** Creates the simulation for a seed. The seed determines all options that are not given. */
 export function worldOf(seed: number, mix?: Mix, flaws?: Flaws): World {
   const random = new SeededRandom(`options ${seed}`)
   const stores = 3 + Math.floor(random.float() * 3)
-  // With two copies there is no third that repairs a loss: some known bugs show only there.
+  // The opt-in mixes use two replicas, because a third would repair the losses that some mutants cause.
   const isFurther = FURTHER_MIXES.some(each => each === mix)
   const ranges = 2 ** (1 + Math.floor(random.float() * 2))
   return new World(

@@ -1,6 +1,6 @@
 /**
- * Joins several modules into one script: without types, each module once, after its imports. The modules share one scope, so
- * each top-level name may occur once; a browser refuses a script with two. The page needs no more of a bundler.
+ * A minimal bundler for the viewer. It strips types and concatenates the modules in dependency order. All modules share
+ * one scope, so their top-level names must be unique.
  */
 
 import { readFileSync } from 'node:fs'
@@ -28,11 +28,11 @@ export function bundle(entry: string): string {
   }
   add(entry)
   const script = parts.join('\n\n')
-  // The script is inside a script element.
+  // Escape closing tags, because the bundle is inlined in a script element.
   return script.replaceAll(/<\/(script)/gi, '<\\/$1')
 }
 
-/** Node warns at the first call that this function may change, which is of no use to the user. */
+/** Strips TypeScript types, and suppresses Node's warning that the API is experimental. */
 function stripped(source: string): string {
   const { emitWarning } = process
   process.emitWarning = () => {}

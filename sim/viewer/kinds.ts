@@ -1,20 +1,20 @@
-/** The kinds of items in a recording, and how the page draws each. Pure: it runs in Node and in the page. */
+/** The kinds of timeline items and their styles. This module runs both in Node.js and in the browser. */
 
-/** The rows of a lane, from top to bottom; a lane has only rows with items. */
+/** The rows of a lane, from top to bottom. Empty rows are omitted. */
 export const ROWS = ['phases', 'faults', 'owners', 'state', 'view', 'acts', 'calls', 'runs', 'marks'] as const
 export type Row = (typeof ROWS)[number]
 
 interface KindOf {
   readonly row: Row
-  /** A colour of page.css: `--TONE`. */
+  /** Name of a CSS colour variable, without the leading `--`. */
   readonly tone: string
   /** The name in the legend and the details. */
   readonly title: string
-  /** It shows the state of nodes and links, and belongs to the context of a story. */
+  /** Whether the item describes node or link state, and is shown as context for search matches. */
   readonly isContext?: true
-  /** One strip for each range. */
+  /** Whether the item is drawn on a separate thin track for its range. */
   readonly isStrip?: true
-  /** The text for the end of a span in the list; without it the end is not listed. */
+  /** The event list's label for the end of a span. If it is absent, the end is not listed. */
   readonly ends?: string
   /** The item with the higher weight wins a shared pixel. Default 1. */
   readonly weight?: number

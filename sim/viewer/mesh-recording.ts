@@ -1,4 +1,6 @@
-/** The recording of a mesh: a lane for events of the whole mesh, one for the users, and one for each node. */
+/**
+ * Converts a mesh simulation's history to a timeline, with one lane for the mesh, one for the clients and one per node.
+ */
 
 import type { MeshHistory, NodeState } from '../mesh/history.ts'
 import type { MeshPlan } from '../mesh/planner.ts'
@@ -20,7 +22,7 @@ const FAULT_KINDS: readonly (readonly [kind: Kind, faults: readonly string[]])[]
   ['fault-member', ['join', 'leave', 'replace']],
 ]
 
-/** Notes that are already items of the recording. */
+/** Matches trace notes that would duplicate other timeline items. */
 const TOLD = /^(?:ack|start|end|abort|n\d+ (?:sees|starts|joins)\b)/
 
 export function recordMesh(history: MeshHistory, plan: MeshPlan, notes: readonly TraceNote[]): Recording {
@@ -89,7 +91,7 @@ function phases({ healedAt, agreedAt, endedAt, tasks, now }: MeshHistory, from: 
   }))
 }
 
-/** In the lane of each affected node; faults of links are in the lane of the mesh as well. */
+/** Shows each fault in the lanes of the affected nodes. Link faults also appear in the mesh lane. */
 function strikes({ strikes: all }: MeshHistory): Item[] {
   return all.flatMap(({ fault, from, to, nodes, others }) => {
     const kind = FAULT_KINDS.find(([, faults]) => faults.includes(fault))?.[0] ?? 'fault'

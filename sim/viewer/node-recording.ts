@@ -1,4 +1,4 @@
-/** The recording of one node: a lane for its engine, and one for each client, with its calls and the attempts of its handlers. */
+/** Converts a standalone simulation's history to a timeline, with one lane for the engine and one per client. */
 
 import type { Boot, History } from '../history.ts'
 import type { TraceNote } from '../trace.ts'
@@ -15,7 +15,7 @@ const DISTURBANCE_KINDS: Readonly<Record<string, Kind>> = {
   'clock-jump': 'fault-clock',
 }
 
-/** Notes that are already items of the recording. */
+/** Matches trace notes that would duplicate other timeline items. */
 const TOLD = /^(?:ack|start|end|abort) /
 
 export function recordNode(

@@ -1,4 +1,7 @@
-/** The owners of each range over time: spans, take-overs, and times with no owner or two. */
+/**
+ * Builds the timeline items for range ownership: each owner's period, takeovers, and periods with zero or several
+ * owners.
+ */
 
 import type { Item } from './recording.ts'
 
@@ -14,11 +17,11 @@ interface OwnershipPlaces {
   node(number: number): number
   /** The lane of the whole mesh. */
   readonly all: number
-  /** All nodes stop from then on: a range without an owner means nothing. */
+  /** When the final shutdown begins. Unowned ranges are not shown after this time. */
   readonly stopsAt: number
 }
 
-/** A process that ended has released its ranges without a report. */
+/** `ends` lists process exits, each of which implicitly releases all ranges of its node. */
 export function ownershipItems(
   acting: readonly ActingReport[],
   ends: readonly { readonly at: number; readonly node: number }[],
@@ -94,7 +97,7 @@ class RangeOwners {
     this.#counted(at)
   }
 
-  /** The run is over. */
+  /** Closes all open periods at the end of the simulation. */
   close(): void {
     for (const [node, from] of this.#since) this.#acted(node, from, Number.POSITIVE_INFINITY)
     this.#counted(Number.POSITIVE_INFINITY, true)
@@ -106,7 +109,7 @@ class RangeOwners {
     this.#items.push({ kind: 'acts', lane, range: this.#range, from, to, text })
   }
 
-  /** The owners have changed. */
+  /** Updates the periods with zero or several owners. */
   #counted(at: number, isClosing = false): void {
     const nodes = [...this.#since.keys()]
     if (this.#unownedSince !== undefined && (nodes.length > 0 || isClosing)) {

@@ -1,4 +1,4 @@
-/** The lanes over time: a canvas of the size of its window, which stays in place while the lanes scroll below it. */
+/** The timeline chart. Its canvas has the size of the viewport, and is redrawn as the lanes scroll. */
 
 import { KINDS } from '../kinds.ts'
 import { instantText, runTicks } from '../model/instants.ts'
@@ -10,7 +10,7 @@ import { type Brush, paintRow } from './paint.ts'
 
 export const GUTTER_PX = 74
 const RULER_PX = 22
-/** How close the pointer has to be, pixels. */
+/** Maximum distance between the pointer and an item that counts as a hit. */
 const NEAR_PX = 4
 
 export class Chart {
@@ -67,7 +67,7 @@ export class Chart {
     this.#paintRuler(sheet)
   }
 
-  // --- pixels and their meaning
+  // --- coordinates and hit testing
 
   atOf(clientX: number): number {
     const { from, to } = this.#state.span
@@ -88,7 +88,7 @@ export class Chart {
     return this.#placeAt(clientY)?.lane.lane
   }
 
-  /** Found items come before others, and short ones before long ones. */
+  /** Returns the item under the pointer. Prefers search matches, and then points over spans. */
   itemAt(clientX: number, clientY: number): number | undefined {
     const place = this.#placeAt(clientY)
     if (place?.row === undefined || this.isGutter(clientX)) return undefined
@@ -142,7 +142,7 @@ export class Chart {
     return GUTTER_PX + (at - this.#state.span.from) / this.msPerPx
   }
 
-  // --- below and above the rows
+  // --- background and overlays
 
   #paintGround({ context, width }: Sheet, top: number): void {
     const { violation, recording, selected } = this.#state
@@ -170,7 +170,7 @@ export class Chart {
     }
   }
 
-  /** The number of ranges that the lane's node owns at the pointer, or in the middle. */
+  /** Draws the number of ranges that the node owns at the pointer's time, or at the centre of the view. */
   #paintCount(context: CanvasRenderingContext2D, lane: number, y: number): void {
     const { pointerAt, span, recording } = this.#state
     const row = this.#lanes[lane]?.rows.find(each => each.items.row === 'acts')?.items

@@ -1,4 +1,4 @@
-/** The pointer, the wheel and the keys. */
+/** Handles pointer, wheel and keyboard input in the timeline viewer. */
 
 import { instantText } from '../model/instants.ts'
 import type { Chart } from './chart.ts'
@@ -6,7 +6,7 @@ import { byId, made } from './dom.ts'
 import { type Header, toggle } from './header.ts'
 import type { PageState } from './page-state.ts'
 
-/** A shorter movement is a click, pixels. */
+/** A pointer movement up to this distance counts as a click. */
 const DRAG_PX = 4
 const WHEEL_FACTOR = 1.0015
 
@@ -16,7 +16,7 @@ export function controls(state: PageState, chart: Chart, header: Header): void {
   canvas.addEventListener(
     'wheel',
     event => {
-      // Over the names the wheel scrolls the page.
+      // Over the lane names, the wheel scrolls instead of zooming.
       if (chart.isGutter(event.clientX)) return
       event.preventDefault()
       const isAcross = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY)
@@ -76,7 +76,7 @@ function pointer(state: PageState, chart: Chart, canvas: HTMLCanvasElement): voi
   })
 }
 
-/** On a name: shows the events of that lane. */
+/** Selects the clicked item. A click on a lane name toggles a filter for that lane. */
 function clicked(state: PageState, chart: Chart, { clientX, clientY }: PointerEvent): void {
   if (!chart.isGutter(clientX)) return state.select(chart.itemAt(clientX, clientY))
   const lane = chart.laneAt(clientY)

@@ -1,4 +1,4 @@
-/** Shows all data of the selected item, with links to related ones. */
+/** The panel that shows the selected item's details, with links to its task, range and nodes. */
 
 import { KINDS } from '../kinds.ts'
 import { shortIds } from '../model/entries.ts'

@@ -1,4 +1,4 @@
-/** The page's access to the document. Text is always set as text, never as markup. */
+/** DOM helpers for the timeline viewer. They never interpret strings as markup. */
 
 export function byId<T extends HTMLElement>(id: string, type: new () => T): T {
   const found = document.getElementById(id)
@@ -49,7 +49,7 @@ export interface Sheet {
   readonly height: number
 }
 
-/** The canvas at its size on the page, sharp on any screen, and empty. */
+/** Resizes and clears a canvas, and scales it for the device's pixel ratio. */
 export function sheetOf(canvas: HTMLCanvasElement, width: number, height: number): Sheet {
   const ratio = window.devicePixelRatio || 1
   const [wide, high] = [Math.max(1, Math.round(width * ratio)), Math.max(1, Math.round(height * ratio))]

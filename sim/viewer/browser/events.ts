@@ -1,4 +1,4 @@
-/** The list of the found events, in order; it follows the visible span. Only visible rows are in the document. */
+/** Lists the matching events of the visible time span in order. Only the rows on screen are rendered. */
 
 import { KINDS } from '../kinds.ts'
 import { type Entry, entriesIn, entryText, shortIds } from '../model/entries.ts'

@@ -1,4 +1,4 @@
-/** The title of the run, its violations, and the tools. */
+/** The viewer's header, with the simulation's result, its violations and the toolbar. */
 
 import { KINDS } from '../kinds.ts'
 import { instantText } from '../model/instants.ts'
@@ -6,7 +6,7 @@ import type { Violation } from '../recording.ts'
 import { button, byId, colourOf, made } from './dom.ts'
 import { kindsIn, type PageState } from './page-state.ts'
 
-/** The most ids that the search suggests. */
+/** Maximum number of task IDs that the search box suggests. */
 const OFFERED_MAX = 2000
 const KEYS: readonly (readonly [keys: string, what: string])[] = [
   ['wheel', 'closer or wider, at the pointer'],

@@ -1,6 +1,6 @@
 /**
- * The page of a run. It opens at the first violation, or shows the whole run. The visible part is in the address behind the
- * `#`, so that a place in a run can be passed on with the file.
+ * Browser entry point of the timeline viewer. It opens at the first violation, or shows the whole simulation. The view
+ * is stored in the URL fragment, so that it can be shared.
  */
 
 import { instantText } from '../model/instants.ts'
@@ -32,7 +32,7 @@ function open(): void {
   state.changed()
 }
 
-/** `#from=61.2&to=64&q=task:task-3&item=17`, instants in seconds. */
+/** Restores the view from a fragment such as `#from=61.2&to=64&q=task:task-3&item=17`. Times are in seconds. */
 function followAddress(state: PageState): void {
   const asked = new URLSearchParams(location.hash.slice(1))
   const [query, from, to, item] = ['q', 'from', 'to', 'item'].map(name => asked.get(name))
@@ -51,7 +51,7 @@ function writeAddress(state: PageState): void {
 
 let written: number | undefined
 
-/** Browsers limit how often the address may change. */
+/** Debounces URL updates, because browsers rate-limit them. */
 function waitToWrite(hash: string): void {
   clearTimeout(written)
   written = setTimeout(() => history.replaceState(null, '', hash), 300)

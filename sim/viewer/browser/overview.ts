@@ -1,4 +1,4 @@
-/** The whole run in a strip: the activity over time, the faults and violations, and the visible part. */
+/** A minimap of the whole simulation that shows activity, faults, violations and the visible time span. */
 
 import { within } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
@@ -71,7 +71,7 @@ export class Overview {
     }
   }
 
-  /** The attempts and calls that were found, or all of them. */
+  /** Counts the attempts and calls that match the search, per column. */
   #countsFor(count: number): readonly number[] {
     const { query, bounds, found } = this.#state
     const key = `${count} ${query} ${found.length}`

@@ -1,4 +1,4 @@
-/** The state of the page (the span, the search, the selected item), and its changes. Views draw it. */
+/** The viewer's UI state: the visible time span, the search and the selection. Views subscribe to its changes. */
 
 import { padded, panned, type Span, within, zoomed } from '../../../dashboard/span.ts'
 import { KINDS, type Kind } from '../kinds.ts'
@@ -8,7 +8,7 @@ import { type Rank, ranksOf, termsOf } from '../model/query.ts'
 import { endOf, type RowItems, rowsOf } from '../model/rows.ts'
 import { type Item, type PageData, type Recording, unpacked, type Violation } from '../recording.ts'
 
-/** From this number on lanes are dense. */
+/** Recordings with more lanes than this open in the dense layout. */
 const DENSE_LANES = 9
 const AROUND_VIOLATION_MS_MIN = 4000
 
@@ -29,7 +29,7 @@ export class PageState {
   readonly hidden = new Set<Kind>()
   selected: number | undefined
   hovered: number | undefined
-  /** The instant at the pointer. */
+  /** The virtual time under the pointer. */
   pointerAt: number | undefined
   violation: Violation | undefined
 
@@ -47,7 +47,7 @@ export class PageState {
     this.search('')
   }
 
-  /** `view` draws again after a change, at most once a frame. */
+  /** Registers a callback that redraws a view after a change, at most once per animation frame. */
   show(view: () => void): void {
     this.#views.push(view)
   }
@@ -118,7 +118,7 @@ export class PageState {
     this.#find()
   }
 
-  /** Shows all that was found, from its beginning to its end. */
+  /** Zooms to fit all search matches. */
   lookAtFound(): void {
     const own = this.found.filter(({ item }) => this.rankOf(item) === 2)
     const [first, last] = [own[0], own.at(-1)]
@@ -126,7 +126,7 @@ export class PageState {
     this.look(padded({ from: first.at, to: last.at }, this.bounds, 0.08, 1000))
   }
 
-  /** Shows the whole story of a task, a range or a lane. */
+  /** Searches for a task, range or lane, and zooms to fit its events. */
   story(query: string): void {
     this.search(query)
     this.lookAtFound()
@@ -137,7 +137,7 @@ export class PageState {
     this.changed()
   }
 
-  // --- one item
+  // --- selection
 
   select(index: number | undefined, isCentred = false): void {
     this.selected = index
@@ -158,7 +158,7 @@ export class PageState {
     this.look(padded({ from: item.from, to }, this.bounds, 0.4, 200))
   }
 
-  /** The next or the previous event of those found. */
+  /** Selects the next or previous search match. */
   step(by: 1 | -1): void {
     const { found, selected } = this
     if (found.length === 0) return
@@ -179,7 +179,7 @@ export class PageState {
 
   // --- violations
 
-  /** Shows the time around a violation, and the story of its subject. */
+  /** Zooms to a violation, and searches for the affected task, range or node. */
   lookAtViolation(violation: Violation): void {
     this.violation = violation
     const { task, ranges, lanes, from, to } = violation

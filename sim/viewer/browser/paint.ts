@@ -1,4 +1,4 @@
-/** Paints one row of a lane: spans, points, strips, or their number if there are too many to tell apart. */
+/** Paints one row of a lane as spans, points or strips, or as a histogram if the items are too dense. */
 
 import { KINDS } from '../kinds.ts'
 import type { PlacedRow } from '../model/layout.ts'
@@ -10,10 +10,10 @@ import type { PageState } from './page-state.ts'
 export interface Brush {
   readonly context: CanvasRenderingContext2D
   readonly state: PageState
-  /** The position of the first instant, and the width of the span. */
+  /** The x coordinate at which the visible time span starts. */
   readonly left: number
   readonly width: number
-  /** The height that was scrolled away above. */
+  /** The vertical scroll offset. */
   readonly top: number
 }
 
@@ -21,9 +21,9 @@ const DIM = 0.13
 const AROUND = 0.75
 const COLUMN_PX = 3
 const LABEL_PX_MIN = 34
-/** A strip that was found is at least this high. */
+/** Minimum height of a strip that matches the search. */
 const STRIP_PX_FOUND = 3
-/** From this many for each pixel of a track, runs are counted instead of drawn. */
+/** Above this many items per pixel, runs are drawn as a histogram. */
 const CROWDED = 0.5
 
 export function paintRow(brush: Brush, row: PlacedRow): void {
@@ -33,7 +33,7 @@ export function paintRow(brush: Brush, row: PlacedRow): void {
   const rank = (item: number): number =>
     state.isShown(item) ? 1 + state.rankOf(item) + (item === state.selected ? 1 : 0) : 0
   const marks = marksOf(row.items, state.recording.items, state.span, width, rank)
-  // Found items are drawn above the others.
+  // Draw search matches on top of the other items.
   const isFound = (mark: Mark): boolean => state.rankOf(mark.item) === 2
   for (const mark of marks) if (!isFound(mark)) paintMark(brush, row, mark)
   for (const mark of marks) if (isFound(mark)) paintMark(brush, row, mark)
@@ -72,7 +72,7 @@ function paintMark(brush: Brush, row: PlacedRow, { x, width, track, item: index 
   context.globalAlpha = 1
 }
 
-/** Found items are opaque, their context a little less; the others are faint during a search. */
+/** Returns an item's opacity. During a search, matches are opaque, their context is lighter, and the rest is faint. */
 function alphaOf({ state }: Brush, index: number): number {
   const item = state.item(index)
   if (!state.isSearching) return KINDS[item.kind].isStrip === true ? 0.85 : 1
@@ -91,7 +91,7 @@ function paintPoint(
   isTakeover: boolean,
 ): void {
   if (isTakeover) {
-    // A tick above and below its strip, as a strip may be a pixel high.
+    // Extend the tick beyond the strip, which may be only one pixel high.
     context.fillRect(x - 1, y - 2, 2, Math.max(row.trackPx, 1) + 4)
     return
   }
@@ -149,14 +149,14 @@ function outline(
   context.strokeRect(x - 1, y - 1, width + 2, height + 2)
 }
 
-/** Each view has the same colour in all lanes. */
+/** Derives a colour from a membership view's ID, so that the view looks the same in all lanes. */
 function viewColour(text: string): string {
   const hue = Number.parseInt(text.slice(0, 4), 16) || 0
   const isDark = matchMedia('(prefers-color-scheme: dark)').matches
   return `hsl(${(hue * 137) % 360} ${isDark ? '35% 62%' : '38% 45%'})`
 }
 
-/** Stacked columns: the number of beginnings of each tone. */
+/** Paints a stacked histogram of item start times, grouped by colour. */
 function paintColumns(brush: Brush, row: PlacedRow): void {
   const { context, state, left, width, top } = brush
   const columns = columnsOf(row.items, state.recording.items, state.span, width, COLUMN_PX, item =>

@@ -1,4 +1,4 @@
-/** The list of events: the beginning of each item, and its end if that matters, in the order of time. Pure. */
+/** Builds the chronological event list. Every item has an entry for its start, and some also have one for their end. */
 
 import type { Span } from '../../../dashboard/span.ts'
 import { KINDS } from '../kinds.ts'
@@ -7,7 +7,7 @@ import { lowest } from './rows.ts'
 
 export interface Entry {
   readonly at: number
-  /** Its index in the recording. */
+  /** The item's index in the recording. */
   readonly item: number
   readonly isEnd: boolean
 }
@@ -19,7 +19,7 @@ export function entriesOf({ items }: Recording): Entry[] {
     if (KINDS[kind].ends !== undefined && to !== undefined && Number.isFinite(to))
       entries.push({ at: to, item, isEnd: true })
   }
-  // Stable: recorded order is kept, and a beginning comes before its own end.
+  // The sort is stable, so an item's start stays before its end.
   return entries.sort((a, b) => a.at - b.at)
 }
 
@@ -44,7 +44,7 @@ export function entryText({ isEnd }: Entry, { kind, text, to }: Item): string {
     : text
 }
 
-/** Shortens ids that are easier to compare so: m.656815c74dba2336c7@1735689641834 becomes m.6568..36c7@..41834. */
+/** Abbreviates IDs for readability. For example, m.656815c74dba2336c7@1735689641834 becomes m.6568..36c7@..41834. */
 export function shortIds(text: string): string {
   return text
     .replaceAll(/\bm\.([0-9a-f]{4})[0-9a-f]{10}([0-9a-f]{4})\b/g, 'm.$1..$2')

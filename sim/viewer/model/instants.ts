@@ -1,4 +1,4 @@
-/** Instants of a run as people read them: virtual time in seconds. The axis itself is that of the nodes' page. */
+/** Formats virtual times and axis labels. Tick positions come from the dashboard's time axis. */
 
 import { type Span, ticksOf } from '../../../dashboard/span.ts'
 
@@ -14,7 +14,7 @@ export function runTicks(span: Span, widthPx: number): Tick[] {
   return ticks.map(at => ({ at, label: `${(at / 1000).toFixed(digits)} s` }))
 }
 
-/** An instant in the checkers' notation. */
+/** Formats a time as it appears in checker messages. */
 export function instantText(ms: number): string {
   return `${(ms / 1000).toFixed(3)} s`
 }

@@ -1,4 +1,4 @@
-/** The vertical position of each row of each lane. Pure. */
+/** Computes the vertical position of every lane and row. */
 
 import type { Row } from '../kinds.ts'
 import type { Recording } from '../recording.ts'
@@ -10,7 +10,7 @@ export interface PlacedRow {
   readonly height: number
   /** The height of one track. */
   readonly trackPx: number
-  /** Further tracks are drawn over these. */
+  /** Number of tracks shown. Additional tracks wrap around and overlap them. */
   readonly trackCount: number
 }
 
@@ -56,7 +56,7 @@ const SIZES: Readonly<Record<Density, Readonly<Record<Row, RowSize>>>> = {
 const LANE_PX_MIN = 18
 const ROW_GAP_PX = 1
 const LANE_GAP_PX = 5
-/** The height for ranges does not grow beyond this. */
+/** Maximum height of a row with one strip per range. */
 const STRIPS_PX_MAX = 64
 
 export function layoutOf(
@@ -96,7 +96,7 @@ function sizeOf(
   return { height: count * trackPx, trackPx, trackCount: count }
 }
 
-/** The lane and the row at a height, if one is there. */
+/** Returns the lane and row at a y coordinate, if any. */
 export function placeAt(
   lanes: readonly PlacedLane[],
   y: number,

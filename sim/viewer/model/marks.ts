@@ -1,6 +1,6 @@
 /**
- * The marks of a row: one for each item that is wide enough, one for all that fall on the same pixel of a track. So the work
- * for a frame depends on the width of the screen, not on the number of items. Pure.
+ * Converts a row's items to marks (shapes to draw). Items on the same pixel of a track share one mark, so drawing cost
+ * depends on the screen width instead of the item count.
  */
 
 import type { Span } from '../../../dashboard/span.ts'
@@ -26,7 +26,7 @@ interface OpenMark {
   rank: number
 }
 
-/** `rank`: found items come before their context, and that before the rest. */
+/** Returns a row's visible marks. If items share a pixel, the item with the highest `rank` is shown. */
 export function marksOf(
   row: RowItems,
   items: readonly Item[],
@@ -64,12 +64,12 @@ export function marksOf(
 
 interface Column {
   readonly x: number
-  /** The number of beginnings, by tone. */
+  /** Number of items that start in this column, by colour. */
   readonly tones: ReadonlyMap<string, number>
   readonly count: number
 }
 
-/** The number of a row's beginnings in each column of pixels. */
+/** Counts the items that start in each column of pixels. */
 export function columnsOf(
   row: RowItems,
   items: readonly Item[],

@@ -1,7 +1,7 @@
 /**
- * The search in a recording. All words of a query have to match: `task:ID` or any known id, `range:5`, `n3` (any name of a
- * lane), `kind:takeover`, or any part of a text. With a task or a range its context is found too: the troubles of its nodes
- * and links, and its owners. Pure.
+ * Searches a recording. An item must match every term: `task:ID` or a bare task ID, `range:5`, a lane name such as
+ * `n3`, `kind:takeover`, or a substring. A search for a task or range also returns context, namely node faults, link
+ * faults and ownership changes.
  */
 
 import { KINDS, type Kind } from '../kinds.ts'
@@ -15,10 +15,10 @@ type Term =
   | { readonly of: 'kind'; readonly kind: Kind }
   | { readonly of: 'text'; readonly text: string }
 
-/** 2: found. 1: context of something found. 0: neither. */
+/** 2 is a search match, 1 is context for a match, and 0 is neither. */
 export type Rank = 0 | 1 | 2
 
-/** The context includes events up to this long before and after, ms. */
+/** Context includes events up to this long before and after the matches. */
 const AROUND_MS = 5000
 
 export function termsOf(query: string, { lanes, items }: Recording): Term[] {
@@ -74,7 +74,10 @@ function addAround(terms: readonly Term[], items: readonly Item[], ranks: Uint8A
   }
 }
 
-/** The id of a follow-up contains that of its run: task-3@1735689600000/0, and in a later life task-3~2@1735689600000/0. */
+/**
+ * Whether one task descends from the other. A follow-up's ID starts with its parent run's ID, as in
+ * task-3@1735689600000/0, or task-3~2@1735689600000/0 in a later generation.
+ */
 export function isKin(task: string, other: string): boolean {
   return isOfRun(task, other) || isOfRun(other, task)
 }

@@ -1,6 +1,6 @@
 /**
- * Rows: the items of each lane, row by row, laid out in tracks so that overlapping ones are below each other, and indexed by
- * time. Pure, and made once.
+ * Groups each lane's items into rows, and indexes them by time. Overlapping items are placed on separate tracks of
+ * their row.
  */
 
 import { type Span, tracksOf } from '../../../dashboard/span.ts'
@@ -10,12 +10,14 @@ import type { Item, Recording } from '../recording.ts'
 export interface RowItems {
   readonly lane: number
   readonly row: Row
-  /** Indices into the recording, by beginning. */
+  /** Indices into the recording's items, sorted by start time. */
   readonly items: readonly number[]
-  /** The track of each. */
+  /** The track number of each item. */
   readonly tracks: readonly number[]
   readonly trackCount: number
-  /** The latest end up to each item: the items that overlap an instant begin with the first one that reaches it. */
+  /**
+   * Running maximum of the items' end times. It allows a binary search for the first item that overlaps a given time.
+   */
   readonly reach: readonly number[]
 }
 
@@ -67,7 +69,9 @@ export function seenIn(row: RowItems, items: readonly Item[], { from, to }: Span
   return [Math.min(first, behind), behind]
 }
 
-/** The lowest number below `count` for which `holds` is true, if it is true for all above; otherwise `count`. */
+/**
+ * Binary search for the first index at which the monotonic predicate `holds` is true. Returns `count` if there is none.
+ */
 export function lowest(count: number, holds: (at: number) => boolean): number {
   let [low, high] = [0, count]
   while (low < high) {
