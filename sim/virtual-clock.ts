@@ -1,12 +1,11 @@
 /**
- * VirtualClock: time that passes only when the simulator says so. Timers and deferred callbacks wait in one heap, ordered by
- * instant and then by the order of their creation, so that the same calls give the same run.
+ * A clock that advances only when the simulator drives it. Timers and deferred callbacks run in order of time and then
+ * of creation, so simulations are deterministic.
  *
- * Between two events the driver waits for a turn of Node's queue of ticks: by then every promise continuation of the event
- * has run, however long the chain (counting `await Promise.resolve()` turns would be a guess). That holds as long as
- * simulated code awaits only promises of simulated ports: real I/O in between breaks replay. Now and then it waits for a
- * turn of the event loop instead, which reports unhandled rejections; doing so each time would take a quarter of a run's
- * time.
+ * Between two events, the driver waits for `process.nextTick`. All promise continuations of the event have run by then,
+ * however long the chain. This requires that simulated code awaits only simulated ports, because real I/O breaks
+ * determinism. The driver occasionally yields to the event loop instead, so that unhandled rejections are reported.
+ * Yielding after every event would take a quarter of the running time.
  */
 
 import { invariant } from '../src/errors.ts'
@@ -14,20 +13,20 @@ import type { Clock, Timer } from '../src/ports/clock.ts'
 import type { Random } from '../src/ports/random.ts'
 
 interface VirtualClockOptions {
-  /** Wall clock at monotonic zero, epoch milliseconds. Default: 2025-01-01T00:00:00Z. */
+  /** Initial wall-clock time in epoch milliseconds. Default: 2025-01-01T00:00:00Z. */
   readonly wallMs?: number
   /** Where the monotonic clock starts. Default: 0. */
   readonly monotonicMs?: number
-  /** Timers fire up to `earlyMsMax` before and `lateMsMax` after their instant, as real ones do. Default: exact. */
+  /** Makes timers fire up to `earlyMsMax` early or `lateMsMax` late, as real timers do. Default: no jitter. */
   readonly jitter?: { readonly random: Random; readonly earlyMsMax: number; readonly lateMsMax: number }
-  /** The number of events between two turns of the event loop. Default: 1, for handlers that may wait for something real. */
+  /** Number of events between yields to the event loop. The default of 1 suits handlers that do real I/O. */
   readonly loopEvery?: number
 }
 
-/** For simulations that wait for nothing real. */
+/** The `loopEvery` value for simulations without real I/O. */
 export const LOOP_EVERY = 64
 const delayMsMax = 2 ** 31 - 1
-/** As it was when this file was loaded: a test framework may replace it later. */
+/** Captured at load time, because a test framework may install fake timers later. */
 const { nextTick } = process
 const immediate = setImmediate
 
@@ -83,12 +82,12 @@ export class VirtualClock implements Clock {
     this.#schedule(this.#monotonicMs, callback)
   }
 
-  /** The wall clock jumps by `ms`, forwards or backwards; the monotonic clock and the timers are not affected. */
+  /** Moves the wall clock by `ms` in either direction, without affecting the monotonic clock or timers. */
   jump(ms: number): void {
     this.#wallOffsetMs += ms
   }
 
-  /** The wall clock minus the monotonic clock, exactly: now() cuts off fractions of a millisecond. */
+  /** Wall-clock time minus monotonic time. Unlike `now()`, it is not rounded to whole milliseconds. */
   get wallOffset(): number {
     return this.#wallOffsetMs
   }
@@ -98,22 +97,22 @@ export class VirtualClock implements Clock {
     return this.#live
   }
 
-  /** Monotonic instant of the next event, or undefined if there is none. */
+  /** Monotonic time of the next event, or undefined if there is none. */
   get nextAt(): number | undefined {
     return this.#peek()?.at
   }
 
-  /** Waits until every promise continuation that can run has run; time stands still. */
+  /** Runs all pending promise continuations without advancing time. */
   async settle(): Promise<void> {
     await this.#drive(() => false)
   }
 
-  /** Runs the next event, if there is one, with its immediate consequences. False if there was none. */
+  /** Runs the next event and its promise continuations. Returns false if there is no event. */
   async step(): Promise<boolean> {
     return this.#drive(stepped => stepped === 0)
   }
 
-  /** Runs everything due up to the monotonic instant `at`, and leaves the clock there. */
+  /** Advances to the monotonic time `at`, running all events that become due. */
   async advanceTo(at: number): Promise<void> {
     await this.#drive(() => (this.#peek()?.at ?? Infinity) <= at)
     this.#monotonicMs = Math.max(this.#monotonicMs, at)
@@ -124,14 +123,14 @@ export class VirtualClock implements Clock {
   }
 
   /**
-   * Runs events until `predicate` holds, checked before the first event and after each. False: it did not hold within
-   * `limitMs`, or there are no more events (the clock then stands at the limit).
+   * Runs events until `predicate` is true, checking it before the first event and after each one. If that does not
+   * happen within `limitMs`, advances the clock to the limit and returns false.
    */
   async runUntil(predicate: () => boolean, limitMs: number): Promise<boolean> {
     return this.runUntilAt(predicate, this.#monotonicMs + limitMs)
   }
 
-  /** The same, up to the monotonic instant `limit`. */
+  /** Like `runUntil`, but `limit` is an absolute monotonic time. */
   async runUntilAt(predicate: () => boolean, limit: number): Promise<boolean> {
     let met = false
     await this.#drive(() => {
@@ -142,7 +141,9 @@ export class VirtualClock implements Clock {
     return met
   }
 
-  /** The only loop: settles, and while `more` is true, runs an event and settles. True if an event ran. */
+  /**
+   * Runs events while `more` returns true, draining promise continuations after each. Returns true if any event ran.
+   */
   async #drive(more: (stepped: number) => boolean): Promise<boolean> {
     invariant(!this.#driven, 'a virtual clock has one driver at a time')
     this.#driven = true
@@ -174,7 +175,7 @@ export class VirtualClock implements Clock {
     return event
   }
 
-  /** The next event that was not cancelled; drops cancelled ones before it. */
+  /** Returns the next event, discarding cancelled events at the top of the heap. */
   #peek(): Event | undefined {
     let event = this.#heap.peek()
     while (event !== undefined && event.callback === undefined) {
@@ -193,7 +194,7 @@ function turn(): Promise<void> {
   return new Promise(resolve => immediate(resolve))
 }
 
-/** A binary heap, by instant and then by sequence. */
+/** A binary min-heap ordered by time and then by sequence number. */
 class EventHeap {
   readonly #events: Event[] = []
 

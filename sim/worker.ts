@@ -1,6 +1,6 @@
 /**
- * A simulated process that runs handlers, beside a node alone or one of a mesh: its connection, the waiting runs, the running ones, and how each ends, as the task's
- * conduct says. It checks that the engine respects the announced windows.
+ * A simulated worker for standalone and mesh simulations. It queues and executes attempts according to each task's
+ * `HandlerBehavior`, and checks that the engine respects its flow-control windows.
  */
 
 import { ByteWriter } from '../src/lib/bytes.ts'
@@ -24,9 +24,9 @@ import type { Trace } from './trace.ts'
 
 /** The part of the history that a worker reads and writes. */
 interface WorkerHistory {
-  /** From then on handlers do not fail. */
+  /** When fault injection ended. Handlers stop failing at this time. */
   readonly healedAt: number
-  /** The current life of the engine. */
+  /** The current incarnation of the engine. */
   readonly boot: { readonly number: number } | undefined
   story(id: string): Story
   count(what: string): void
@@ -34,7 +34,7 @@ interface WorkerHistory {
 }
 
 interface WorkerPorts {
-  /** The clock of its machine. */
+  /** The clock of the worker's machine. */
   readonly clock: { now(): number; monotonic(): number }
   readonly random: Random
   readonly history: WorkerHistory
@@ -49,11 +49,11 @@ export interface WorkerOptions {
     readonly concurrency: number
   }>
   readonly window: number
-  /** It asks for the events of runs. */
+  /** Whether the worker subscribes to run events. */
   readonly events: boolean
 }
 
-/** What else comes over the worker's channel. */
+/** Receives the messages on the worker's channel that the worker does not handle itself. */
 interface ChannelOwner extends Omit<FrameEvents, 'run' | 'abort' | 'unknown'> {
   closed(): void
 }
@@ -70,7 +70,7 @@ export class SimulatedWorker {
   readonly #history: WorkerHistory
   readonly #trace: Trace
   readonly #options: WorkerOptions
-  /** The current one: each life of a worker has its own. */
+  /** Returns the worker's current process, which is replaced after each crash. */
   readonly #process: () => SimulatedProcess
   readonly #out = new ByteWriter(1024)
   channel: WorkerChannel | undefined
@@ -88,7 +88,7 @@ export class SimulatedWorker {
     this.#process = process
   }
 
-  /** Says hello. */
+  /** Starts the channel, and announces the worker's handlers in a hello message. */
   connect(channel: WorkerChannel, owner: ChannelOwner): void {
     const { number, window, handlers, events } = this.#options
     this.channel = channel
@@ -112,7 +112,7 @@ export class SimulatedWorker {
     this.#stir()
   }
 
-  /** Sends at once what has gathered, and these bytes after it. */
+  /** Immediately sends all buffered messages, followed by `bytes`. */
   send(bytes?: Uint8Array): void {
     if (bytes !== undefined) this.#out.bytes(bytes)
     if (this.#out.position === 0) return
@@ -121,7 +121,7 @@ export class SimulatedWorker {
     this.channel?.send(frame)
   }
 
-  /** The messages of one event go out in one frame, as in the library. */
+  /** Flushes in a microtask, so that the messages of one event share a frame, as in the library. */
   #stir(): void {
     if (this.#isFlushing) return
     this.#isFlushing = true
@@ -131,7 +131,7 @@ export class SimulatedWorker {
     })
   }
 
-  /** Its process is gone, with its handlers. */
+  /** Records all running attempts as killed, because the worker's process died. */
   die(): void {
     for (const { attempt } of this.#running.values()) {
       if (attempt.end === undefined) this.#end(attempt, 'killed')
@@ -139,7 +139,10 @@ export class SimulatedWorker {
     this.#running.clear()
   }
 
-  /** Running handlers go on, but their ends are not reported; their handles have no meaning for the next engine. */
+  /**
+   * Aborts the running attempts after a disconnect. Their outcomes are not reported, because handles are valid only on
+   * one connection.
+   */
   disconnected(): void {
     this.channel = undefined
     this.#queued.length = 0
@@ -152,7 +155,7 @@ export class SimulatedWorker {
     }
   }
 
-  /** A run has arrived. */
+  /** Validates and queues an attempt that the engine has dispatched. */
   #run(message: RunMessage): void {
     const run = copied(message)
     const name = this.#options.handlers[run.handler]?.name
@@ -237,7 +240,7 @@ export class SimulatedWorker {
     this.#perform(started, spec)
   }
 
-  /** Finds the request with this payload, and checks that it arrived unchanged. */
+  /** Finds the schedule call that sent this payload. Returns a fault if none matches. */
   #recognize(
     story: Story,
     payload: string,
@@ -258,7 +261,7 @@ export class SimulatedWorker {
     }
   }
 
-  /** Runs the handler. */
+  /** Simulates the handler by choosing a duration and an outcome. */
   #perform(started: Started, spec: Spec | undefined): void {
     const { attempt } = started
     const conduct = spec?.conduct ?? CALM
@@ -272,7 +275,7 @@ export class SimulatedWorker {
     const [min, max] = conduct.durationMs
     const duration = min + (max - min) * random.float()
     const kind: OutcomeKind = fatal ? 'fatal' : fails ? 'failed' : 'completed'
-    // An aborted handler may give up, finish all the same, or ignore the abort.
+    // If the attempt is aborted, the handler either fails early or ignores the signal.
     const manner = random.float()
     const timer = hangs
       ? undefined
@@ -343,7 +346,7 @@ export class SimulatedWorker {
     return definitions
   }
 
-  /** The engine aborts an attempt, for the reason of this number. */
+  /** Handles an abort message. `reason` is an index into `ABORT_REASONS`. */
   #abort(handle: number, reason: number): void {
     const at = this.#queued.findIndex(run => run.handle === handle)
     if (at >= 0) {
@@ -368,7 +371,7 @@ export class SimulatedWorker {
 
 const CALM: Conduct = { ...QUICK, durationMs: [1, 10] }
 
-/** The payload is a view into a frame. */
+/** Copies the payload, which is otherwise a view into the frame's buffer. */
 function copied(run: RunMessage): RunMessage {
   const source = run.source.slice(run.payloadStart, run.payloadEnd)
   return { ...run, source, payloadStart: 0, payloadEnd: source.length }

@@ -1,7 +1,7 @@
 /**
- * The workload of a seed: the calls of simulated users in some minutes to hours. They draw tasks of every kind, change them,
- * wait for results, and repeat calls. Calls about one id wait for each other, so that the history shows what must have
- * happened; a few ids are `loose`, with overlapping calls.
+ * The random workload of a standalone simulation. Clients create tasks of every kind, change them, wait for results and
+ * retry calls. Calls for one task ID are sequential, so that the checkers can derive the expected state. A few "loose"
+ * IDs get concurrent calls.
  */
 
 import {
@@ -31,14 +31,14 @@ import {
 import type { VirtualClock } from './virtual-clock.ts'
 
 interface WorkloadOptions {
-  /** Mean time between two actions of all users, ms. */
+  /** Mean time between two actions, across all clients. */
   readonly gapMs: number
-  /** The most recurring tasks at a time. */
+  /** Maximum number of recurring tasks at a time. */
   readonly recurringMax: number
-  /** Share of strict tasks. */
+  /** Fraction of tasks that are at-most-once or exactly-once. */
   readonly strictShare: number
   readonly looseShare: number
-  /** Handlers that fail, hang or are slow. */
+  /** Whether some handlers fail, hang or are slow. */
   readonly badHandlers: boolean
 }
 
@@ -67,7 +67,7 @@ export class Workload {
   readonly #options: WorkloadOptions
   #serial = 0
   readonly #arrivals: Arrivals
-  /** Stories with ids chosen by users, which can be changed. */
+  /** Tasks with explicit IDs. The workload changes only these. */
   readonly #named: Story[] = []
   readonly #oneShots: Story[] = []
 
@@ -123,7 +123,10 @@ export class Workload {
     client.schedule(items)
   }
 
-  /** Few keys, so that several callers ask for the same. The library makes the id from the key. */
+  /**
+   * Schedules a task with a deduplication key, which determines its ID. The key space is small, so that callers
+   * collide.
+   */
   #keyed(client: SimulatedClient): void {
     const story = this.#history.story(`key-${this.#below(12)}`, true)
     const keyTtlMs = 20_000
@@ -145,7 +148,7 @@ export class Workload {
     client.schedule([{ story, spec: this.#spec(story.id, { at: this.#instant() }) }])
   }
 
-  /** Changes an existing task: each call on an id waits for the answer to the one before. */
+  /** Changes an existing task. Except for loose IDs, it does nothing while an earlier call has no known outcome. */
   #change(client: SimulatedClient): void {
     const story = this.#pick(this.#named)
     if (story === undefined) return this.#oneShot(client)
@@ -162,7 +165,7 @@ export class Workload {
     else this.#again(client, story)
   }
 
-  /** The same id again: it replaces a living task, or begins a new life, or changes nothing. */
+  /** Schedules an ID again. This replaces the task, starts a new generation or has no effect. */
   #again(client: SimulatedClient, story: Story): void {
     const before = lastSpecOf(story) as Spec
     const { guarantee } = before.policy
@@ -177,7 +180,7 @@ export class Workload {
     client.schedule([{ story, spec: this.#spec(story.id, schedule, { guarantee }) }])
   }
 
-  /** A new version of a program starts: it schedules all recurring tasks again, with another payload. */
+  /** Simulates a deploy, which schedules all recurring tasks again with a new payload. */
   #deploy(client: SimulatedClient): void {
     const living = this.#named.filter(story => {
       const last = story.ops.at(-1) as Op
@@ -217,7 +220,7 @@ export class Workload {
     } else client.query({ method: 'status' }).then(noted, failed)
   }
 
-  // --- draws
+  // --- random values
 
   #newStory(): Story {
     const loose = this.#random.float() < this.#options.looseShare
@@ -230,7 +233,7 @@ export class Workload {
     return `m.${Buffer.from(this.#random.bytes(9)).toString('hex')}`
   }
 
-  /** Now, soon, beyond the horizon, long after the end of the run, or already past. */
+  /** Picks a due time: now, soon, beyond the load horizon, after the simulation's end, or in the past. */
   #instant(): number {
     const now = this.#clock.now()
     const dice = this.#random.float()
@@ -331,7 +334,7 @@ export class Workload {
     return { kind, max: 1 + this.#below(10), afterMs: this.#pick([5000, 20_000, 60_000]) }
   }
 
-  /** A handler, and its behaviour. A hanging one needs a timeout, which is written into `policy` before its first use. */
+  /** Picks a handler and its behaviour. For a hanging handler, it also sets a timeout on `policy`. */
   #handler(policy: Policy): [string, Conduct] {
     const dice = this.#random.float()
     const followUps = this.#random.float() < 0.06 ? 1 + this.#below(3) : 0

@@ -1,7 +1,7 @@
 /**
- * One run of the simulator: a node, its users and its faults for some virtual minutes; then everything is healed, the node
- * gets time to settle, is listed, stopped and started once more; then the checkers read the history. All of it follows from
- * the options.
+ * The standalone simulation. One node runs with clients and faults for some virtual minutes. The faults then end, and
+ * the node recovers. Its tasks are listed before and after a final restart, and the checkers examine the history. The
+ * options determine the whole run.
  */
 
 import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
@@ -26,16 +26,16 @@ import { LOOP_EVERY, VirtualClock } from './virtual-clock.ts'
 import { HANDLERS, Workload } from './workload.ts'
 
 export const MIXES: Readonly<Record<string, readonly string[]>> = {
-  /** No fault at all. */
+  /** No faults. */
   calm: [],
   crash: ['crash', 'crash-loop', 'worker-loss'],
   disk: ['disk-full', 'failed-sync', 'slow-disk', 'crash'],
   clock: ['clock-jump', 'pause'],
-  /** Acknowledged writes that did not wait for their sync are lost. */
+  /** Exposes writes that were acknowledged before their fsync. */
   stall: ['stall-crash', 'worker-loss'],
-  /** Replay meets an index that is newer than its own position says. */
+  /** Tests journal replay after an interrupted index flush. */
   spill: ['crash-in-spill', 'worker-loss'],
-  /** Each seed draws some of the faults that strike at random. */
+  /** Each seed enables a random subset of the untargeted faults. */
   all: FAULTS.map(fault => fault.name).filter(name => !AIMED.includes(name)),
 }
 
@@ -43,14 +43,16 @@ interface NodeRunOptions extends RunOptions {
   readonly mix: string
 }
 
-/** Nights on which some zone of the workload changes its clocks, and one without a change. */
+/**
+ * Start times of the simulation. Most are just before a daylight saving transition in one of the workload's time zones.
+ */
 const STARTS = [
   '2025-01-15T12:00:00Z',
-  '2025-03-30T00:52:00Z', // Berlin, forwards
-  '2025-10-26T00:52:00Z', // Berlin, back
+  '2025-03-30T00:52:00Z', // Berlin, start of DST
+  '2025-10-26T00:52:00Z', // Berlin, end of DST
   '2025-03-09T06:55:00Z', // New York
   '2025-11-02T05:55:00Z',
-  '2025-04-05T14:52:00Z', // Lord Howe, by half an hour
+  '2025-04-05T14:52:00Z', // Lord Howe, a 30-minute shift
   '2025-10-04T15:22:00Z',
   '2024-02-29T23:55:00Z',
   '2025-12-31T23:57:00Z',
@@ -58,7 +60,7 @@ const STARTS = [
 
 const HEAL_MS = 90_000
 const QUIET_MS_MAX = 900_000
-/** A run with fewer attempts per virtual minute did too little to prove anything. */
+/** A simulation with fewer attempts per virtual minute is inconclusive. */
 const ATTEMPTS_A_MINUTE_MIN = 10
 
 export function runSeed(options: NodeRunOptions): Promise<SeedResult> {
@@ -106,7 +108,7 @@ class NodeWorld implements World {
     const random = stream(options, 'clients')
     const count = 1 + Math.floor(draw.float() * 3)
     this.#clients = Array.from({ length: count }, (_, number) => {
-      // Not every client has every handler; the first one has.
+      // The first client has all handlers, and the others have a random subset.
       const handlers = HANDLERS.filter((_, i) => number === 0 || draw.float() < 0.7 || i === 0)
       const repeatShare = draw.float() * 0.15
       const window = 20 + Math.floor(draw.float() * 60)
@@ -200,7 +202,7 @@ class NodeWorld implements World {
     this.#history.status = status
   }
 
-  /** After an orderly stop no timer is left, and a start finds everything again. */
+  /** Restarts the node gracefully. Records any leaked timers, and the task list after the restart. */
   async #stopAndStart(): Promise<void> {
     const { process } = this.#node
     this.#node.restarts = false
@@ -215,7 +217,7 @@ class NodeWorld implements World {
     await this.#wait('the last stop', this.#node.stop(0))
   }
 
-  /** The default list, and the ended tasks with a key that it hides. */
+  /** Lists all tasks, including the finished tasks with a key that the default filter hides. */
   async #tasks(client: SimulatedClient): Promise<TaskView[]> {
     const tasks = await this.#allPages(client, {})
     const ids = new Set(tasks.map(({ id }) => id))
@@ -256,7 +258,7 @@ class NodeWorld implements World {
   }
 }
 
-/** Small segments, a near horizon and few ranges, so that spills and moves happen all the time. */
+/** Picks engine options that include very small limits, so that index flushes and loads from disk happen often. */
 function engineOptions(
   draw: Random,
 ): Partial<EngineOptions> & Pick<EngineOptions, 'dispatcher' | 'dueLoader'> {

@@ -1,7 +1,6 @@
 /**
- * Counts the entries of each map, set and list of an engine. They are in private fields, which only a debugger can read; so
- * this is a debugger of its own process. Engines need no counters for the checkers, and none of their maps can be forgotten
- * here.
+ * Counts the entries of every map, set and array in an engine, for leak detection. It reads private fields through an
+ * inspector session. The engine therefore needs no instrumentation, and new collections are covered automatically.
  */
 
 import { Session } from 'node:inspector'
@@ -9,13 +8,13 @@ import { Deque } from '../../src/lib/deque.ts'
 import { ChurnMap } from '../../src/lib/fast-maps.ts'
 import { Run, TaskRecord } from '../../src/model/task/record.ts'
 
-/** Entries by `Class.#field`, of all instances of the class together. */
+/** Entry counts keyed by `Class.#field`, summed over all instances of the class. */
 export type Collections = ReadonlyMap<string, number>
 
-/** Longer lists have data rather than parts of the engine. */
+/** Larger collections hold data instead of components, so their entries are not traversed. */
 const PARTS_MAX = 64
 
-/** `isBeyond`: whether an object does not belong to the engine. */
+/** Walks the engine's object graph, and stops at objects for which `isExternal` is true. */
 export function collectionsOf(engine: object, isBeyond: (each: object) => boolean): Collections {
   const found = new Map<string, number>()
   const seen = new Set<unknown>()
@@ -26,14 +25,14 @@ export function collectionsOf(engine: object, isBeyond: (each: object) => boolea
     if (value instanceof TaskRecord || value instanceof Run || ArrayBuffer.isView(value) || isBeyond(value))
       return
     if (value instanceof Map || value instanceof ChurnMap || value instanceof Set || Array.isArray(value)) {
-      // Free places of a list are no entries.
+      // Do not count empty array slots.
       const entries = [...value.values()].filter(entry => entry !== undefined)
       found.set(name, (found.get(name) ?? 0) + entries.length)
       if (entries.length <= PARTS_MAX) for (const entry of entries) look(entry, `${name}[]`)
       return
     }
     const { name: owner = 'Object' } = value.constructor ?? {}
-    // A queue is named after its owner.
+    // Plain objects and deques are named after the field that holds them.
     const path = owner === 'Object' || value instanceof Deque ? name : owner
     for (const [field, each] of fields.of(value)) look(each, `${path}.${field}`)
   }
@@ -52,10 +51,10 @@ interface Property {
   readonly value?: RemoteObject
 }
 
-/** The fields of an object with their values, also the private ones. */
+/** Reads an object's fields, including private ones, through the inspector. */
 class Fields {
   readonly #session = new Session()
-  /** Passes values to the debugger, and back. */
+  /** A shared object that passes values to and from the inspector. */
   readonly #hand: { values: unknown[] } = { values: [] }
   readonly #handId: string | undefined
 
@@ -96,7 +95,7 @@ class Fields {
     return this.#post<{ result: RemoteObject }>('Runtime.callFunctionOn', params).result
   }
 
-  /** Within one thread the answer arrives synchronously. */
+  /** An inspector session on the same thread responds synchronously. */
   #post<Answer>(method: string, params: object): Answer {
     let answer: unknown
     this.#session.post(method, params, (error, result) => {

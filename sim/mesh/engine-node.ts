@@ -1,6 +1,6 @@
 /**
- * EngineNode: the shipped engine over a simulated host and disk, one process after the other. Its views of the
- * mesh go into the history.
+ * A mesh node that runs successive incarnations of the real engine on a simulated host and disk, and records the
+ * engine's events in the history.
  */
 
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
@@ -43,31 +43,31 @@ interface NodePorts {
   readonly random: SeededRandom
   /** Wraps the store of an engine, for mutants. */
   readonly storeHook?: StoreHook | undefined
-  /** The ends of runs are told, so that those of strict tasks can be judged. */
+  /** Whether to subscribe to run events, which the checkers of strict tasks need. */
   readonly hasStrict: boolean
 }
 
 interface NodeEvents {
-  /** Its process was started, ended, stopped or continued. */
+  /** Called when the node's process starts, exits, pauses or resumes. */
   changed(node: EngineNode, isNewProcess: boolean): void
   viewChanged(node: EngineNode, view: MemberView): void
-  /** Its engine accepts connections. */
+  /** Called when the engine begins to accept connections. */
   ready(node: EngineNode): void
   ended(node: EngineNode, powerCut: boolean): void
   paused(node: EngineNode, paused: boolean): void
   lagged(node: EngineNode, ms: number): void
 }
 
-/** The options of a start. Those of the first store differ: only they name the founding stores. */
+/** Returns the mesh options for a start. A node takes part in the bootstrap only with its original disk. */
 type OptionsOfLife = (isFirstStore: boolean) => Partial<MeshOptions>
 
 export const RANGES = 16
 
 /** By default the history only samples the successes of a busy handler. The checkers need every run. */
 const FULL_HISTORY = { ...PAST_RUNS_DEFAULTS, hourMax: Number.POSITIVE_INFINITY }
-/** The operator starts a rolled back node again after this, under a new store id; ms. */
+/** Delay before the simulated operator restarts a node that failed on a rolled-back, corrupt or full disk. */
 const RENEWAL_MS = 500
-/** First letters of the keys whose values may get a flipped bit: blobs of the journal, and records. */
+/** Key prefixes of the values in which a bit may be flipped: journal blobs and task records. */
 const ROTTING = ['j', 't']
 /** A leaving node waits at most this long for the others to copy its records. */
 const LEAVE_MS_MAX = 20_000
@@ -93,13 +93,13 @@ export class EngineNode implements MeshNode, TaskNode {
   #stopping: Promise<void> | undefined
   #isReady = false
   #isRetired = false
-  /** Multiplies the latency of its disk. */
+  /** Multiplier for disk latency. */
   #diskPace = 1
-  /** The delay of all events of its process. */
+  /** Delay that is added to all events of the process. */
   #lagMs = 0
-  /** A sync of its disk was made to fail: the engine has to stop for it. */
+  /** Whether an fsync failure was injected, so that the engine is expected to stop. */
   #mayFailSync = false
-  /** A bit of its disk was flipped: the engine may find it out at any time, and has to stop for it. */
+  /** Whether a bit on the disk was flipped. The engine may detect that at any time, and must then stop. */
   #flipped: 'no' | 'yes' | 'repaired' = 'no'
   store: StoreId | undefined
   boot = 0
@@ -124,7 +124,7 @@ export class EngineNode implements MeshNode, TaskNode {
     return this.#process?.isStopped === true
   }
 
-  /** True while it stops in an orderly way, or leaves. */
+  /** Whether the node is shutting down gracefully or leaving the mesh. */
   get isStopping(): boolean {
     return this.#isAlive && this.#stopping !== undefined
   }
@@ -149,7 +149,7 @@ export class EngineNode implements MeshNode, TaskNode {
     return { timers: this.#process?.clock.pending ?? 0, connections: [...(this.#network?.ends ?? [])].length }
   }
 
-  /** The sizes of its collections, with its timers and connections; undefined without a running engine. */
+  /** The engine's collection sizes, timer count and connection count, or undefined if it is not running. */
   get collections(): Collections | undefined {
     if (this.life === undefined || this.#engine === undefined) return undefined
     return new Map([...collectionsOf(this.#engine, isBeyond), ...Object.entries(this.held)])
@@ -225,7 +225,7 @@ export class EngineNode implements MeshNode, TaskNode {
       // A node that was never admitted has no mesh to leave.
       if (!mesh.membership.isAdmitted) return
       const { leave } = mesh as { readonly leave?: (limitMs: number) => Promise<void> }
-      // With tasks it first waits until the others have all its records.
+      // A node with tasks first waits until its peers have copied all its records.
       await (leave === undefined ? mesh.membership.leave() : leave.call(mesh, LEAVE_MS_MAX))
     })
   }
@@ -242,7 +242,7 @@ export class EngineNode implements MeshNode, TaskNode {
     }
     const { mesh } = engine
     const { history } = this.#ports
-    // A leaving node lets its runs end first.
+    // A leaving node lets its running attempts finish first.
     const endsMs = before === undefined ? graceMs : LEAVE_MS_MAX
     history.stops.push({ at: history.now, node: this.number, graceMs: endsMs })
     this.#ports.trace.note(`${this.name} ${what}`)
@@ -319,7 +319,7 @@ export class EngineNode implements MeshNode, TaskNode {
     history.tasks?.skews.push({ at: clock.monotonic(), node: this.number, ms: this.#skewMs })
   }
 
-  /** Corrects the clock. */
+  /** Resets the wall clock to the true time. */
   setClock(): void {
     if (this.#skewMs !== 0) this.stepClock(-this.#skewMs)
   }
@@ -351,7 +351,10 @@ export class EngineNode implements MeshNode, TaskNode {
 
   // --- for clients and checkers
 
-  /** `direct`: this node answers the calls itself, or refuses them; else it forwards them to the owner. */
+  /**
+   * Opens a channel to the engine. With `direct`, the node executes or rejects calls itself instead of forwarding them
+   * to the owner.
+   */
   attach(process: SimulatedProcess, direct: boolean): WorkerChannel | undefined {
     const [engine, own] = [this.#engine, this.#process]
     if (this.life === undefined || engine === undefined || own === undefined) return undefined
@@ -379,13 +382,16 @@ export class EngineNode implements MeshNode, TaskNode {
     return owner === undefined ? undefined : Number(owner.slice(1))
   }
 
-  /** What an operator does once most of the disks that decide about strict tasks are lost. False: they are there, or others know more. */
+  /**
+   * Runs the operator's recovery command after most Raft voters have lost their disks. Returns false if it is
+   * unnecessary, or if another node has newer data.
+   */
   async recover(): Promise<boolean> {
     const missed = await this.#engine?.mesh?.ranges.recover().catch(() => undefined)
     return missed !== undefined
   }
 
-  /** Undefined if its engine does not support it, or found a corrupt record. */
+  /** Returns this node's state of a range, or undefined if there is no engine or the read fails. */
   async inspect(range: number): Promise<RangeInspection | undefined> {
     const [mesh, process] = [this.#engine?.mesh, this.#process]
     try {
@@ -456,7 +462,7 @@ export class EngineNode implements MeshNode, TaskNode {
     this.#events.ended(this, powerCut)
   }
 
-  /** Starts the node again after a failure that the simulation caused. Any other failure of an engine is a fault. */
+  /** Handles an engine failure. Failures from injected faults lead to a restart, and all others are violations. */
   #failed(process: SimulatedProcess, error: unknown): void {
     if (this.#process !== process || process.isDead) return
     const { clock, history } = this.#ports
@@ -466,7 +472,7 @@ export class EngineNode implements MeshNode, TaskNode {
     }
     if (this.#flipped !== 'no' && isCarillonError(error, 'STORE_CORRUPT'))
       return this.#foundCorrupt(error.message)
-    // A start needs a little space: without it, it fails, and is tried again.
+    // Startup needs some disk space, so retry until there is some.
     if (!this.#isReady && isCarillonError(error, 'STORE_FULL')) {
       history.count('starts without space')
       this.#end(`can't start: ${error.message}`, false)
@@ -487,7 +493,7 @@ export class EngineNode implements MeshNode, TaskNode {
     clock.setTimer(RENEWAL_MS, () => this.start())
   }
 
-  /** The operator repairs the disk, and replaces it if that was not enough. */
+  /** Restarts the node in repair mode, as an operator would. Wipes the disk if it was already repaired once. */
   #foundCorrupt(why: string): void {
     const { clock, history } = this.#ports
     this.#end(`finds its disk broken: ${why}`, false)
@@ -510,14 +516,14 @@ export class EngineNode implements MeshNode, TaskNode {
   }
 }
 
-/** The ports of an engine, and the simulation behind them. */
+/** Whether the object belongs to the simulator instead of the engine. */
 function isBeyond(each: object): boolean {
   return [ProcessStore, SimulatedNetwork, SimulatedProcess, ChannelEnd, ConnectionEnd].some(
     kind => each instanceof kind,
   )
 }
 
-/** The protocol name, which nodes compare first. */
+/** Returns the network secret for a wire version, so that nodes with different versions reject each other. */
 function wireName(wire: number): string {
   return wire === 1 ? '' : `wire ${wire}`
 }

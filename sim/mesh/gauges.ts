@@ -1,7 +1,9 @@
+/** Samples a node's resource usage and backlog for the `limits` checker. */
+
 import type { SimulatedProcess } from '../process.ts'
 import { EngineLink, type TaskNode } from './tasks/engine-link.ts'
 
-/** The resources of a process on its machine. */
+/** The resources that a process holds. */
 export interface Held {
   /** Active timers. */
   readonly timers: number
@@ -23,7 +25,7 @@ interface GaugedNode extends TaskNode {
   readonly held: Held
 }
 
-/** Undefined: the node takes no connections. The session is closed again: it must leave nothing behind. */
+/** Takes a sample over a temporary connection. Returns undefined if the node does not respond. */
 export async function gauge(
   node: GaugedNode,
   asker: SimulatedProcess,

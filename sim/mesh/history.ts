@@ -1,6 +1,6 @@
 /**
- * MeshHistory: the reports of a mesh's nodes, and the faults that struck them. The checkers judge from this alone. Each
- * instant is on the monotonic clock.
+ * The history of a mesh simulation: what the nodes reported, and which faults were injected. The checkers read it after
+ * the run. All times are on the monotonic clock.
  */
 
 import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
@@ -8,14 +8,14 @@ import type { MemberState, MemberView, StoreId } from '../../src/protocols/membe
 import { RunHistory } from '../run.ts'
 import type { TaskHistory } from './tasks/task-history.ts'
 
-/** A start of a process on a store, with the state of its disk: nodes' reports are compared with it. */
+/** One process start, with the member ID and boot number from its disk. */
 export interface StoreStart {
   readonly at: number
   readonly node: number
   readonly store: StoreId
   readonly boot: number
   readonly startId: string
-  /** The number of the node's disk: each wipe and each restored image counts as another. */
+  /** Serial number of the node's disk. Each wipe or restore increments it. */
   readonly disk: number
 }
 
@@ -25,16 +25,16 @@ export interface ViewReport {
   readonly view: MemberView
 }
 
-/** A node holds a member for worse than before, in the member's present start. */
+/** Records that a node declared the current incarnation of another member away or gone. */
 export interface Alarm {
   readonly at: number
-  /** The node that holds it for that. */
+  /** The node whose view changed. `about` is the node that it declared unreachable. */
   readonly node: number
   readonly about: number
   readonly state: MemberState
-  /** How long the member has been healthy (truth.ts), ms; undefined: it is not. */
+  /** How long the member had actually been healthy (truth.ts), or undefined if it was unhealthy. */
   readonly healthyMs: number | undefined
-  /** The node that may have had reason to spread it, if there was one. */
+  /** The name of a node whose poor connectivity may justify the alarm, if any. */
   readonly excuse: string | undefined
 }
 
@@ -52,10 +52,12 @@ interface Refused {
   readonly code: RefusalCode | 'ROLLED_BACK'
 }
 
-/** `cut-off`: it runs, and has no good links with a majority. `apart`: it is not part of the mesh, or not yet. */
+/**
+ * `cut-off` means running without good links to a majority. `apart` means that the node has left or has not joined yet.
+ */
 export type NodeState = 'apart' | 'down' | 'starting' | 'up' | 'cut-off' | 'paused' | 'stopping'
 
-/** A fault of nodes or links, as it was carried out. */
+/** A fault that was injected, with its actual start and end. */
 export interface StrikeReport {
   readonly fault: string
   readonly from: number
@@ -66,16 +68,16 @@ export interface StrikeReport {
 
 export class MeshHistory extends RunHistory {
   readonly starts: StoreStart[] = []
-  /** The ends of processes, of any kind; `isOrderly`: by an orderly stop. */
+  /** All process exits. `isOrderly` marks graceful shutdowns. */
   readonly ends: { readonly at: number; readonly node: number; readonly isOrderly?: boolean }[] = []
-  /** The orderly stops, with the grace for running attempts. */
+  /** The start of each graceful shutdown, with its grace period. */
   readonly stops: { readonly at: number; readonly node: number; readonly graceMs: number }[] = []
   readonly views: ViewReport[] = []
   readonly alarms: Alarm[] = []
   readonly founded: Founded[] = []
   /** The state of each node over time (node-states.ts). */
   readonly states: { readonly at: number; readonly node: number; readonly state: NodeState }[] = []
-  /** Acquired and released ranges; a process that ended has released its ranges without a report. */
+  /** Range ownership changes. A process that exits releases its ranges without an entry here. */
   readonly acting: {
     readonly at: number
     readonly node: number
@@ -83,17 +85,17 @@ export class MeshHistory extends RunHistory {
     readonly acts: boolean
   }[] = []
   readonly refusals: Refused[] = []
-  /** Suspected members, for each suspicion that a node had or heard of. */
+  /** Every suspicion that a node raised or received. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []
   readonly strikes: StrikeReport[] = []
   /** Periods in which retransmissions or a slow link delayed frames by seconds. */
   readonly jams: { from: number; to: number }[] = []
-  /** Undefined: the mesh has no tasks. */
+  /** The task workload's history, or undefined in membership-only simulations. */
   tasks: TaskHistory | undefined
-  /** When all running nodes had the same, right view; undefined: not within the bound. */
+  /** When all running nodes agreed on the correct view, or undefined if they did not agree in time. */
   agreedAt: number | undefined
-  /** There are no faults from then on, until `endedAt`. */
+  /** From this time until `endedAt`, the views must be stable. */
   restsAt = Number.POSITIVE_INFINITY
-  /** The view of each node at the end of the time, if they did not agree. */
+  /** A description of each node's view, if the nodes failed to agree. */
   disagreement = ''
 }

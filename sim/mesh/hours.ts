@@ -1,6 +1,6 @@
 /**
- * Runs of hours. At the end of each hour users cancel their future tasks, and make no new calls. The entries that the
- * engines have then are counted, and a checker compares the hours.
+ * Drives multi-hour simulations. At the end of each hour, the clients stop and cancel their future tasks. The engines'
+ * collection sizes are then sampled for leak detection.
  */
 
 import type { Collections } from './collections.ts'
@@ -8,19 +8,19 @@ import type { MeshHistory } from './history.ts'
 import type { MeshTasks } from './tasks/mesh-tasks.ts'
 
 const HOUR_MS = 3_600_000
-/** Open work ends within this. */
+/** Idle time at the end of each hour, in which pending work finishes. */
 const PEACE_MS = 120_000
-/** By then calls are answered, and tasks can be cancelled. */
+/** Time allowed for outstanding responses before the tasks are cancelled. */
 const ANSWERED_MS = 20_000
 
 interface HourlyNode {
   readonly number: number
   readonly boot: number
-  /** Undefined: it is not running. */
+  /** The engine's collection sizes, or undefined if it is not running. */
   readonly collections: Collections | undefined
 }
 
-/** Runs the whole hours of a time, or until a checker fails. Resolves with their length, ms. */
+/** Simulates the whole hours in `lastsMs`, stopping early on a violation. Resolves with their total length in ms. */
 export async function runHours(
   lastsMs: number,
   run: (ms: number) => Promise<boolean>,

@@ -1,53 +1,53 @@
-/** Named mixes: the faults that may strike a mesh, and its beginning. */
+/** A mix is a named combination of faults, workloads and a bootstrap mode for a mesh simulation. */
 
 import { pickOf, SeededRandom } from '../seeded-random.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 
-/** Each seed draws one of all other mixes: see {@link drawMix}. */
+/** Lets each seed pick its own mix (see {@link drawMix}). */
 export const ANY_MIX = 'any'
 
 export interface Mix {
   readonly faults: readonly string[]
-  /** Each seed draws some of the faults. */
+  /** Whether each seed enables only a random subset of the faults. */
   readonly isDrawn?: boolean
-  /** No running node may ever be held for dead: faults that would excuse it don't strike. */
+  /** Whether to omit faults that would justify declaring a running node dead. */
   readonly isGentle?: boolean
-  /** Default: drawn. `crowd`: more fresh nodes than `expect`. */
+  /** The bootstrap mode, which is random by default. `crowd` starts more fresh nodes than `expect`. */
   readonly founding?: 'alone' | 'expect' | 'crowd'
-  /** The faults begin with the first start, not after the founding. */
+  /** Whether faults begin during the bootstrap instead of after it. */
   readonly isEarly?: boolean
-  /** Users schedule tasks, and handlers run them. */
+  /** Whether clients schedule tasks. Otherwise, only membership is tested. */
   readonly hasTasks?: boolean
-  /** Some handlers hang, and some always fail. */
+  /** Whether some handlers hang or throw fatal errors. */
   readonly hasBadHandlers?: boolean
-  /** Every second task is exactly-once or at-most-once. */
+  /** Whether half of the tasks are exactly-once or at-most-once. */
   readonly hasStrict?: boolean
-  /** Some handlers have limits, and some tasks are in order. */
+  /** Whether to add handlers with limits, and ordered tasks. */
   readonly hasFlow?: boolean
-  /** In the place of the usual calls users freeze the mesh, backfill, and let tasks wait for others. */
+  /** Whether to replace the default workload with freezes, skips, backfills and task dependencies. */
   readonly hasTiming?: boolean
-  /** The audit workload runs alone, at a higher rate. */
+  /** Whether to run only the audit workload, at a higher rate. */
   readonly isAuditOnly?: boolean
-  /** Users call all the time. */
+  /** Whether clients call at a high rate, and continue during recovery. */
   readonly isRush?: boolean
-  /** The run takes place in a night of a clock change, and recurring tasks have calendars. */
+  /** Whether the simulation runs cron tasks across a daylight saving transition. */
   readonly isNight?: boolean
-  /** Each range is in one store, and only its own start brings that back. */
+  /** Whether each range has a single replica, and so is unavailable while that member is down. */
   readonly isKeptOnce?: boolean
-  /** Default: 3. */
+  /** Minimum mesh size. Default: 3. */
   readonly nodesMin?: number
-  /** Default: 20. */
+  /** Maximum mesh size. Default: 20. */
   readonly nodesMax?: number
 }
 
-/** Without tasks: membership only. */
+/** Mixes that test membership without tasks. */
 export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
-  /** No fault at all. */
+  /** No faults. */
   calm: { faults: [] },
   loss: { faults: ['loss', 'clock-step'], isGentle: true },
   'one-way': { faults: ['one-way', 'clog'], isGentle: true },
   'flip-flop': { faults: ['flip-flop', 'slow-links'], isGentle: true },
-  /** All faults together that no healthy node may suffer from. */
+  /** Combines the faults that must never cause a healthy node to be declared dead. */
   gentle: {
     faults: ['loss', 'one-way', 'flip-flop', 'slow-links', 'clock-step', 'crash', 'power-cut', 'pause'],
     isGentle: true,
@@ -62,8 +62,8 @@ export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
     isEarly: true,
   },
   /**
-   * There are no partitions or crashes here: of four stores that expect three, two pairs that don't know of each other are
-   * each a majority of three, and could found two meshes.
+   * This mix has no partitions or crashes. With four nodes and `expect: 3`, two separated pairs would each be a
+   * majority of three, and could bootstrap two meshes.
    */
   crowd: {
     faults: ['loss', 'slow-links', 'clock-step'],
@@ -75,7 +75,7 @@ export const MEMBERSHIP_MIXES: Readonly<Record<string, Mix>> = {
   all: { faults: MESH_FAULTS.map(fault => fault.name), isDrawn: true },
 }
 
-/** With tasks. Nothing that the design promises to keep may be lost: see the planner. */
+/** Mixes with tasks. The planner limits the faults so that no acknowledged change may be lost. */
 export const TASK_MIXES: Readonly<Record<string, Mix>> = {
   'task-calm': { faults: [], hasTasks: true },
   'task-crash': {
@@ -90,21 +90,21 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
     faults: ['join', 'leave', 'replace', 'restart', 'rolling-restart', 'worker-loss'],
     hasTasks: true,
   },
-  /** No node fails: every repeated run here is a violation, unless a late node is held for away. */
+  /** No node crashes, so a duplicate run is a violation unless an overloaded node was declared away. */
   'task-busy': { faults: ['busy-machine', 'join', 'restart', 'rolling-restart'], hasTasks: true },
-  /** An isolated node can't share its changes: if its disk is lost then, they must not have been acknowledged. */
+  /** Disk loss and rollback. An isolated node that loses its disk must not have acknowledged unreplicated changes. */
   'task-disks': {
     faults: ['wipe', 'rollback', 'isolate', 'restart-all', 'power-cut', 'slow-disk', 'failed-sync'],
     hasTasks: true,
   },
-  /** A night with a clock change in some zone. */
+  /** Cron schedules across a daylight saving transition. */
   'task-night': {
     faults: ['crash', 'power-cut', 'restart', 'halves', 'isolate', 'join', 'worker-loss', 'old-zones'],
     isDrawn: true,
     hasTasks: true,
     isNight: true,
   },
-  /** Users call so often that there is always something under way, also while nodes catch up after a partition. */
+  /** Calls are always in flight, even while nodes catch up after a partition. */
   'task-rush': {
     faults: ['halves', 'isolate', 'flip-flop', 'crash'],
     hasTasks: true,
@@ -113,7 +113,7 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
   },
   'task-clocks': { faults: ['clock-skew', 'clock-drift', 'crash', 'restart', 'worker-loss'], hasTasks: true },
   'task-handlers': { faults: ['worker-loss', 'crash', 'restart'], hasTasks: true, hasBadHandlers: true },
-  /** In a database, where no store is lost, and another node opens that of a dead one. */
+  /** Models a shared database, where data is never lost and another node reopens a dead member's store. */
   'task-once': {
     faults: [
       ...['crash', 'power-cut', 'restart', 'pause', 'join', 'leave', 'rolling-restart'],
@@ -123,11 +123,11 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
     hasTasks: true,
     isKeptOnce: true,
   },
-  /** The old version of the wire protocol is not known any more. */
+  /** A rolling upgrade to an incompatible wire protocol. */
   'task-upgrade': { faults: ['upgrade', 'worker-loss', 'crash'], hasTasks: true },
   'task-lone': { faults: ['lone-wipe', 'worker-loss', 'restart'], hasTasks: true },
   'task-links': { faults: ['bridge', 'swizzle', 'one-way', 'crash'], hasTasks: true },
-  /** Disk faults short of a loss: the engine stops, or waits, and nothing is lost. */
+  /** Corrupt, failing and full disks. The engine must stop or wait without losing data. */
   'task-rot': { faults: ['torn-write', 'bit-flip', 'disk-full', 'failed-sync', 'crash'], hasTasks: true },
   'task-storm': {
     faults: [...MESH_FAULTS, ...TASK_FAULTS].map(fault => fault.name),
@@ -137,7 +137,7 @@ export const TASK_MIXES: Readonly<Record<string, Mix>> = {
   },
 }
 
-/** The same, and every second task is strict: `strict-crash` and so on. */
+/** The task mixes with half of the tasks strict, such as `strict-crash`. */
 const STRICT_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TASK_MIXES).map(([name, mix]) => [
     name.replace('task-', 'strict-'),
@@ -145,7 +145,7 @@ const STRICT_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   ]),
 )
 
-/** With limits and tasks in order: `flow-crash` and so on. */
+/** The task mixes with limits and ordered tasks, such as `flow-crash`. */
 const FLOW_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TASK_MIXES).map(([name, mix]) => [
     name.replace('task-', 'flow-'),
@@ -153,7 +153,7 @@ const FLOW_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   ]),
 )
 
-/** With freezes, skips, backfills and `when`: `timing-crash` and so on. */
+/** The task mixes with freezes, skips, backfills and `when`, such as `timing-crash`. */
 const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TASK_MIXES)
     .filter(([, { isNight, isRush }]) => isNight !== true && isRush !== true)

@@ -1,6 +1,6 @@
 /**
- * Known bugs of meshes with tasks, put in one at a time from outside, into every engine at once: the checkers must find them.
- * The first ones show on a single node as well; the others need stores that keep each other's changes.
+ * Mutants (injected bugs) for mesh simulations with tasks. One mutant at a time is applied to all engines, and the
+ * checkers must detect it. Some can be detected on a single node, and others need replication.
  */
 
 import { Subscribers } from '../../src/engine/requests/request-router.ts'
@@ -39,11 +39,11 @@ import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
 import { SILENCE_AS_CONSENT, TIMING_MUTANTS, UNCOMMITTED_COMPLETION } from './timing/timing-mutants.ts'
 
 interface MeshMutant extends Mutant {
-  /** A single node shows it; otherwise it takes a mesh. */
+  /** Whether a one-node mesh is enough to expose the bug. */
   readonly isLocal: boolean
 }
 
-/** A known bug of one node, in a mix of meshes; `as`: its name there. */
+/** Reuses a standalone mutant with a mesh mix, optionally under another name. */
 function ofNode(name: string, mix: string, as = name): Mutant {
   const mutant = [...LYING_DISKS, ...PATCHED_ROOMS].find(each => each.name === name)
   invariant(mutant !== undefined, `there is a known bug ${name}`)
@@ -273,7 +273,7 @@ const REPLICATED: readonly Mutant[] = [
   together('never-refuted', 'whom somebody accuses is held for away, whatever it answers', 'gentle', [
     patched('withdraw', '', Suspicion.prototype, 'withdraw', () => () => false),
     patched('startedAt', '', Suspicion.prototype, 'startedAt', () => () => Number.POSITIVE_INFINITY),
-    // A refutation is news of the member, and ends no suspicion.
+    // Make a refutation look outdated, so that it does not end the suspicion.
     patched('changed', '', Detector.prototype, 'changed', changed => {
       return function (this: unknown, ...args) {
         const [record] = args as [MemberRecord]

@@ -1,9 +1,12 @@
-/** The clock of a node: like the system's it goes on while its machine is suspended, and its wall clock can be set. */
+/**
+ * The clock of a simulated node. Like the production clock, it accounts for time spent suspended. Its wall clock can be
+ * skewed.
+ */
 
 import { MonotonicClock } from '../../src/lib/monotonic-clock.ts'
 import type { Clock } from '../../src/ports/clock.ts'
 
-/** `running`: that of its process, which stands still with the machine; `machine`: one that does not. */
+/** `running` is the process's clock, which stops during a suspension. `machine` keeps advancing. */
 export function nodeClock(running: Clock, machine: Clock, skewMs: () => number): Clock {
   const wall = (): number => running.now() + skewMs()
   const time = new MonotonicClock({

@@ -1,4 +1,4 @@
-/** The state of each node over time for readers of a run, taken from its process and its links, not from any node's view. */
+/** Records each node's actual state over time, derived from its process and links instead of from membership views. */
 
 import type { EngineNode } from './engine-node.ts'
 import type { MeshHistory, NodeState } from './history.ts'
@@ -16,7 +16,7 @@ export class NodeStates {
     this.#history = history
   }
 
-  /** A node or a link has changed. */
+  /** Records any state changes. Call it whenever a node or link changes. */
   update(): void {
     for (const node of this.#nodes) {
       const state = this.#stateOf(node)

@@ -1,4 +1,4 @@
-/** A node for the faults of a mesh: a machine with a disk, and the process that may run on it. */
+/** The interface through which faults control a node's machine, disk and process. */
 
 import type { StoreId } from '../../src/protocols/membership/view.ts'
 import type { SimulatedHost } from '../network/host.ts'
@@ -8,53 +8,55 @@ export interface MeshNode {
   readonly number: number
   readonly name: string
   readonly host: SimulatedHost
-  /** Its process runs, or stands still; false while it stops in an orderly way. */
+  /** Whether the process is running or paused. It is false during a graceful shutdown. */
   readonly isUp: boolean
   readonly isPaused: boolean
-  /** Its machine is overloaded: all events for its process are late. */
+  /** Whether the machine is overloaded, which delays all events of the process. */
   readonly isBusy: boolean
-  /** It is not part of the mesh: it has not joined yet, or has left. It does not start. */
+  /** Whether the node has left the mesh or has not joined yet. `start()` then does nothing. */
   readonly isRetired: boolean
-  /** The id of its store; undefined before its first start. */
+  /** The member ID, or undefined before the first start. */
   readonly store: StoreId | undefined
-  /** The wire version of its next process: nodes with another one refuse it. */
+  /** The wire protocol version for the next start. Nodes with different versions reject each other. */
   wire: number
-  /** The change that its Node's zone data lack; undefined: none. */
+  /** The outdated daylight saving rule in this node's time zone data, if any. */
   oldRule: OldRule | undefined
-  /** Starts a new process on the disk as it is, if none runs. */
+  /** Starts a process on the current disk, unless one is running. */
   start(): void
-  /** kill -9: the machine resets its connections. */
+  /** Kills the process, as with kill -9. The host resets its connections. */
   kill(): void
-  /** The machine loses power, too: nothing answers for it. Torn: its last unsynced writes are there in part. */
+  /** Cuts the machine's power, so that peers get no resets. With `isTorn`, the last unsynced write is corrupted. */
   powerCut(isTorn?: boolean): void
-  /** An orderly stop with this grace for running attempts, default 0; resolves when the process has ended. */
+  /** Shuts down gracefully, giving running attempts `graceMs` (default 0). Resolves when the process has exited. */
   stop(graceMs?: number): Promise<void>
-  /** Leaves the mesh for good, and stops. */
+  /** Leaves the mesh permanently, and stops. */
   leave(): Promise<void>
   retire(isRetired: boolean): void
-  /** Its operator removes a store from the mesh; rejects while that is not allowed. */
+  /** Removes a member from the mesh, as an operator would. Rejects if the member cannot be removed yet. */
   forget(store: StoreId): Promise<void>
-  /** The process stands still (SIGSTOP), or goes on. */
+  /** Pauses (SIGSTOP) or resumes the process. */
   pause(paused: boolean): void
-  /** The machine is suspended, or wakes up: its process and its monotonic clock stand still. */
+  /** Suspends or wakes the machine. A suspension stops both the process and its monotonic clock. */
   suspend(suspended: boolean): void
-  /** Delays all events for the processes of its machine by this from now on; 0: no delay. */
+  /** Delays all further events on the machine by `ms`. Pass 0 to end the delay. */
   lag(ms: number): void
   /** Replaces the disk by an empty one. The process must not run. */
   wipe(): void
-  /** The present content of the disk, to be restored later. */
+  /** Returns a snapshot of the disk for `restore()`. */
   image(): DiskImage
   /** Restores the content of the disk. The process must not run. */
   restore(image: DiskImage): void
-  /** Changes the machine's wall clock by so many ms. */
+  /** Moves the machine's wall clock by `ms`. */
   stepClock(ms: number): void
-  /** Its disk takes so many times longer; 1: normal. */
+  /** Multiplies disk latency by `factor`. Pass 1 to restore normal speed. */
   slowDisk(factor: number): void
-  /** Its disk is full, or has space again. */
+  /** Sets whether the disk is full. */
   fillDisk(isFull: boolean): void
-  /** Flips a bit of the data on its disk; false if there is none of that kind. The process must not run. */
+  /**
+   * Flips a bit in a journal blob or record. Returns false if the disk has neither. The process must not be running.
+   */
   flipBit(): boolean
-  /** The next sync of its disk fails, or no longer does. */
+  /** Sets whether the next fsync fails. */
   failSync(fails: boolean): void
 }
 

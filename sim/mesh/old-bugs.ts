@@ -1,6 +1,6 @@
 /**
- * Bugs that meshes had, found by whole simulated engines or real processes (docs/internals/replication.md, by the number of the trace):
- * each is put back from outside, so that its scenario (sim/scenarios) can show that it would be found again.
+ * Mutants that reintroduce fixed bugs, to prove that their regression scenarios (sim/scenarios) still detect them. See
+ * docs/internals/replication.md for the protocol rules involved.
  */
 
 import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
@@ -136,7 +136,7 @@ export const OLD_BUGS: readonly Mutant[] = [
   ),
 ]
 
-/** A bug by its name, of these or of the mutants. */
+/** Finds a mesh mutant or regression mutant by name. */
 export function meshBug(name: string | undefined): Mutant | undefined {
   return [...MESH_MUTANTS, ...OLD_BUGS].find(each => each.name === name)
 }

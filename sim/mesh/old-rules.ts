@@ -1,18 +1,18 @@
 /**
- * Zone data from before a government moved the day of a clock change, as in a Node that was not updated since. Before the
- * earlier and after the later of the two days they are right; in between they are off by that change.
+ * Simulates outdated time zone data, as in a Node.js release from before a government moved a daylight saving
+ * transition. The data is wrong only between the old and the new transition date.
  */
 
 import { type ZoneRules, zoneOf } from '../../src/model/task/schedule/zone.ts'
 import { offsetOf } from '../checkers/calendar.ts'
 import type { Night } from './tasks/calendar-draws.ts'
 
-/** Clocks change at `at`, and by the old rule at `wasAt`. */
+/** A transition that really happens at `at`, but at `wasAt` according to the outdated data. */
 export interface OldRule extends Night {
   readonly wasAt: number
 }
 
-/** The zone in an engine with such data; `rule` returns the current one. */
+/** Returns the zone rules for an engine. `rule` returns the outdated rule that currently applies, if any. */
 export function zoneBefore(tz: string, rule: () => OldRule | undefined): ZoneRules {
   const zone = zoneOf(tz)
   return {
@@ -27,12 +27,12 @@ export function zoneBefore(tz: string, rule: () => OldRule | undefined): ZoneRul
   }
 }
 
-/** Offsets of a wall clock with such data, for checkers, which share no code with src. */
+/** Returns the outdated offset function for the checkers, which share no code with `src`. */
 export function offsetsBefore(rule: OldRule): typeof offsetOf {
   return (tz, instant) => offsetOf(tz, asOf(rule, instant))
 }
 
-/** An instant with the offset that the old rule has at this one. */
+/** Returns a time whose true UTC offset equals the outdated rule's offset at `instant`. */
 function asOf({ at, wasAt }: OldRule, instant: number): number {
   if (instant >= at && instant < wasAt) return at - 1
   return instant >= wasAt && instant < at ? at : instant

@@ -1,4 +1,4 @@
-/** The past runs of the whole mesh, as a user gets them from one node. */
+/** Reads the mesh's run history and run explanations through one node, as a user would. */
 
 import type { Explanation, RunView } from '../../src/model/task/views.ts'
 import type { SimulatedProcess } from '../process.ts'
@@ -6,7 +6,7 @@ import { EngineLink, type TaskNode } from './tasks/engine-link.ts'
 
 const PAGE = 300
 
-/** Undefined: the node takes no connections, or refused a page. */
+/** Reads all pages of the run history. Returns undefined if the node is unavailable or rejects a request. */
 export async function pastRunsOf(
   node: TaskNode,
   asker: SimulatedProcess,
@@ -26,7 +26,7 @@ export async function pastRunsOf(
   }
 }
 
-/** Why these runs ran, or did not, as the same user is told; those that were refused are left out. */
+/** Calls `explain` for each run ID, omitting those for which the call fails. */
 export async function explanationsOf(
   node: TaskNode,
   asker: SimulatedProcess,

@@ -1,11 +1,10 @@
 /**
- * Planner: the plan of a seed's mesh, drawn before it starts: its mix, its size and R, its founding, the distances between
- * nodes, and the faults with their targets and instants. It is data that follows from (seed, mix, minutes, nodes) alone.
+ * Plans a mesh simulation before it starts: the mix, mesh size, replica count, bootstrap mode, latencies and fault
+ * schedule. The plan is plain data that depends only on the seed, mix, minutes and nodes.
  *
- * It keeps the faults within the promises of the design: a node has one fault at a time; most of the first stores keep their
- * disks (a mesh that lost every disk is lost); and in a gentle mix no node is cut off from a majority, so that there is no
- * excuse for an alarm. With tasks, a store is taken away only after the others' acknowledged changes had the time to reach
- * all stores that should have them: then nothing may be lost.
+ * The faults stay within what the design tolerates. A node has one disabling fault at a time. A majority of the
+ * original members keep their disks. In a gentle mix, no node is partitioned from a majority. With tasks, a further
+ * member is removed only after acknowledged changes have had time to reach all replicas, so no data loss is acceptable.
  */
 
 import type { Random } from '../../src/ports/random.ts'
@@ -20,94 +19,99 @@ import type { TaskPlan } from './tasks/task-workload.ts'
 
 interface PlanOptions {
   readonly seed: number
-  /** One of them, or {@link ANY_MIX}: drawn. */
+  /** The name of a mix, or {@link ANY_MIX} to let the seed choose. */
   readonly mix: string
   /** Virtual minutes with faults. */
   readonly minutes: number
-  /** Undefined: 3 to 20, drawn. */
+  /** The mesh size. By default, the seed chooses 3 to 20. */
   readonly nodes?: number | undefined
 }
 
 export interface NodePlan {
   readonly startAtMs: number
-  /** `expect` of its first life; undefined: it founds alone, or not at all. */
+  /** The node's `expect` option. It is undefined if the node bootstraps on its own or only joins. */
   readonly expect: number | undefined
-  /** It founds the mesh alone. */
+  /** Whether the node bootstraps the mesh on its own. */
   readonly isFounder: boolean
   readonly zone: string
-  /** It joins by a strike. */
+  /** Whether the node is a spare that starts only through a `join` fault. */
   readonly isReserve?: boolean
 }
 
 export interface MeshPlan {
   readonly mix: string
   readonly nodes: readonly NodePlan[]
-  /** R: the number of copies of a range, if there are as many nodes. W follows from it and the roster. */
+  /** Replicas per range (R), if there are that many nodes. The write quorum follows from R and the member count. */
   readonly replicas: number
   readonly isKeptOnce?: boolean
   readonly profile: TimingProfile
   readonly conditions: LinkConditions
   readonly faults: readonly string[]
   readonly isGentle: boolean
-  /** In the order of their instants, from the beginning of the faults. */
+  /** The planned faults, sorted by start time. */
   readonly strikes: readonly Strike[]
   readonly isEarly: boolean
-  /** More fresh stores than `expect`: there need not be a mesh in the end, but there must not be two. */
+  /** Whether more fresh nodes start than `expect`. The bootstrap may then fail, but must not create two meshes. */
   readonly isCrowded: boolean
-  /** Bytes of a state, or a welcome, in one frame; undefined: the whole roster fits. */
+  /** Chunk size for membership state and welcome messages. By default, the whole member list fits in one frame. */
   readonly chunkBytes: number | undefined
-  /** They die at the end of the faults, and stay dead. */
+  /** Nodes that are killed at the end of the fault phase and never restarted. */
   readonly leftDead: readonly number[]
-  /** Undefined: there are no tasks. */
+  /** The task workload, or undefined in membership-only simulations. */
   readonly tasks: TaskPlan | undefined
-  /** Users go on after the end of the faults, until all nodes that were cut off have caught up. */
+  /** Whether calls continue after the fault phase, until all partitioned nodes have caught up. */
   readonly isRush?: boolean
-  /** The time on wall clocks at the beginning; undefined: any day. */
+  /** The initial wall-clock time, if the date matters. */
   readonly wallMs?: number | undefined
 }
 
-/** The most nodes that join later. */
+/** Maximum number of nodes that join later. */
 const RESERVES_MAX = 6
-/** Room for some members, as a real frame has room for some hundred. */
+/** A chunk size that fits only a few members, to test chunking in small meshes. A real frame fits hundreds. */
 const PAGE_BYTES = 400
-/** These cut nodes off from each other: two of them together may leave a node without a majority. */
+/** Faults that block some links. Two of them together may leave a node without a majority. */
 const CUTTING = ['one-way', 'flip-flop', 'clog']
 /**
- * From this size on, two nodes that are cut off from each other have three helpers between them: enough even if every link
- * loses a third. In smaller meshes a gentle mix does not combine a cut with such a loss.
+ * From this mesh size, two disconnected nodes have three relays for indirect probes, which is enough even at maximum
+ * packet loss. In smaller meshes, a gentle mix does not combine blocked links with packet loss.
  */
 const HELPED_SIZE = 6
-/** A node has no fault for this long after its return: otherwise it would hardly ever be up. */
+/** Minimum gap between two disabling faults of one node. Without it, the node would rarely be up. */
 const PEACE_MS = 10_000
-/** After the last fault every change is on all stores of its list within this, ms. */
+/** Time after a fault within which every change reaches all replicas. */
 const COPY_MS = 40_000
-/** Each cron task has only a few instants that prove anything. */
+/** Daylight saving simulations use many cron tasks, because each has only a few occurrences near the transition. */
 const RECURRING_AT_NIGHT = 30
-/** Mean time between two calls of all users. */
+/** Choices for the mean time between two calls, across all clients. */
 const GAPS_MS = [150, 300, 600]
-/** In long runs users make fewer calls: the faults take the time there, and calls cost the most. */
+/** Long simulations make fewer calls, because they focus on faults, and calls cost the most CPU time. */
 const LONG_GAPS_MS = [600, 2000, 4000]
 const RUSH_GAPS_MS = [40, 60]
 export const LONG_MINUTES = 3
-/** In runs of at least this length faults are less frequent, by this share of their pace. */
+/** Simulations of at least this length multiply the fault rate by `SOAK_FAULT_RATE`. */
 const HOURS_MINUTES = 60
 const HOURS_PACE = 0.05
 const HOURS_GAPS_MS = [4000]
-/** These nodes have no faults then: only a process that lives for hours can show a leak. */
+/** Nodes that stay up in multi-hour simulations, because only a long-lived process can reveal a leak. */
 const SPARED = [0, 1]
-/** In a mesh with tasks a store is gone after this time away, so that a short seed sees ranges move. */
+/**
+ * With tasks, an unreachable member is declared gone after this time, so that ranges move even in short simulations.
+ */
 export const GONE_AFTER_MS = 12_000
-/** After this a store that does not come back is gone, and another one has copied its ranges, ms. */
+/** Time within which a lost member is declared gone and its ranges are replicated elsewhere. */
 const RENEWED_MS = GONE_AFTER_MS + 15_000
-/** These take no store away, and let each receive everything. */
+/** Faults that neither remove a member nor prevent replication. */
 const HARMLESS = [
   ...['join', 'worker-loss', 'slow-disk', 'restart'],
   ...['clock-step', 'clock-skew', 'clock-drift', 'old-zones'],
 ]
 
-/** Share of the seeds with tasks in which some handlers have steps. */
+/** Fraction of the seeds with tasks that also run workflows. */
 const STEPS_SHARE = 0.5
-/** Three are the default. With two both have to acknowledge: one may be lost. */
+/**
+ * Choices for the replica count, weighted towards the default of 3. With 2, both must acknowledge, so one may still be
+ * lost.
+ */
 const REPLICAS = [2, 3, 3, 3, 5]
 
 export function planMesh(options: PlanOptions): MeshPlan {
@@ -116,7 +120,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
   if (mix === undefined) throw new Error(`there is no mix ${name}`)
   const random = new SeededRandom(`mesh plan ${options.seed}`)
   const { nodesMin: least = 3, nodesMax: most = 20 } = mix
-  // Small ones are more frequent.
+  // Favour small meshes.
   const bias = mix.hasTasks === true ? 6 : 2
   const size = options.nodes ?? least + Math.floor(random.float() ** bias * (most - least + 1))
   const founding = mix.founding ?? (random.float() < 0.5 ? 'alone' : 'expect')
@@ -174,7 +178,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
               ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false }
               : {}),
             ...(mix.hasFlow === true ? { hasFlow: true } : {}),
-            // The judges of the usual calls would take a freeze for an outage.
+            // Disable the default workload, because its checkers would mistake a freeze for an outage.
             ...(mix.hasTiming === true
               ? { hasTiming: true, calls: [], hasSteps: false, hasSagas: false }
               : {}),
@@ -185,7 +189,7 @@ export function planMesh(options: PlanOptions): MeshPlan {
   }
 }
 
-/** The draws of a seed, in a few words. */
+/** Briefly describes a plan's mix and topology. */
 export function drawnOf({ mix, ...plan }: MeshPlan): string {
   return `${mix}, ${shapeOf(plan)}`
 }
@@ -194,7 +198,7 @@ export function shapeOf({ nodes, replicas, profile }: Omit<MeshPlan, 'mix'>): st
   return `${nodes.length} nodes, R ${replicas}, W ${quorumOf(replicas, nodes.length)}, ${profile}`
 }
 
-/** The links without faults. */
+/** Fault-free link conditions for each timing profile. */
 export const CONDITIONS: Readonly<Record<TimingProfile, LinkConditions>> = {
   local: LAN,
   lan: LAN,
@@ -285,7 +289,7 @@ function planStrikes(
   return strikes
 }
 
-/** Whether the later strike must not happen because of the earlier one. */
+/** Whether the later fault conflicts with the earlier one and must be dropped. */
 function collide(later: Strike, earlier: Strike, isGentle: boolean, size: number): boolean {
   const overlaps = later.atMs < earlier.atMs + earlier.lastsMs
   if (overlaps && later.fault === earlier.fault && !meshFault(later.fault).takesNodes) return true
@@ -297,8 +301,8 @@ function collide(later: Strike, earlier: Strike, isGentle: boolean, size: number
 }
 
 /**
- * Whether it would take a store away before all stores that should have its changes are sure to have them. Acknowledged
- * changes are on two stores at least, so one may always go.
+ * Whether the fault would remove another member before replication has recovered. The first removal is always safe,
+ * because acknowledged changes have at least two replicas.
  */
 function wouldLose(later: Strike, earlier: readonly Strike[]): boolean {
   const renews = ({ fault }: Strike): boolean => meshFault(fault).renewsStore === true

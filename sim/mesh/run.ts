@@ -1,4 +1,4 @@
-/** Runs a mesh and judges it: the run follows from the options alone, and the checkers read its history. */
+/** Runs one mesh simulation and its checkers. The options fully determine the result. */
 
 import { RandomStreams } from '../random-streams.ts'
 import { type RunOptions, runWorld } from '../run.ts'
@@ -15,7 +15,7 @@ import { MeshWorld } from './world.ts'
 interface MeshRunOptions extends RunOptions {
   readonly mix: string
   readonly nodes?: number | undefined
-  /** The result has the calls of users. */
+  /** Whether to include the clients' calls in the result, for the shrinker. */
   readonly keepsCalls?: boolean | undefined
 }
 

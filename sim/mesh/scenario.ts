@@ -1,6 +1,7 @@
 /**
- * Scenario: a run of a mesh as data in a file: its nodes, their distances, the faults, and the calls of users. A seed's plan
- * can be written as one, and gives the same run; a person or the shrinker makes it smaller.
+ * Reads, writes and validates scenario files. A scenario describes a mesh simulation as JSON: its nodes, latencies,
+ * faults and calls. A seed's plan can be saved as a scenario that reproduces the same run, and then reduced by hand or
+ * by the shrinker.
  */
 
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -14,35 +15,35 @@ import type { PlannedCall } from './tasks/planned-calls.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
 export interface Scenario {
-  /** Its purpose. */
+  /** Describes what the scenario tests. */
   readonly about: string
-  /** For everything left to chance: the time of a handler, the target of a call, the lost packets. */
+  /** Seeds everything that the file does not specify, such as handler durations, call targets and packet loss. */
   readonly seed: number
-  /** Virtual minutes until all faults are healed. */
+  /** Length of the fault phase in virtual minutes. */
   readonly minutes: number
-  /** A number: the first founds the mesh, and all others join at once. */
+  /** A list of nodes, or a count. With a count, the first node bootstraps the mesh and the others join immediately. */
   readonly nodes: number | readonly ScenarioNode[]
-  /** R. Default: 3. */
+  /** Replicas per range. Default: 3. */
   readonly replicas?: number | undefined
-  /** Default: lan. */
+  /** The network latency and timing profile. Default: `lan`. */
   readonly profile?: TimingProfile | undefined
-  /** The strikes begin with the first start, not after the founding. */
+  /** Whether faults begin during the bootstrap instead of after it. */
   readonly isEarly?: boolean | undefined
-  /** More fresh stores than `expect`: there need not be a mesh in the end. */
+  /** Whether more fresh nodes start than `expect`, so that the bootstrap may fail. */
   readonly isCrowded?: boolean | undefined
-  /** Users go on after the end of the faults, until all nodes that were cut off have caught up. */
+  /** Whether calls continue after the fault phase, until all partitioned nodes have caught up. */
   readonly isRush?: boolean | undefined
-  /** Each range is in one store. */
+  /** Whether each range has a single replica, as with a shared database. */
   readonly isKeptOnce?: boolean | undefined
   readonly chunkBytes?: number | undefined
   readonly leftDead?: readonly number[] | undefined
-  /** The time on wall clocks at the beginning, epoch ms. Default: any day. */
+  /** The initial wall-clock time in epoch ms, if the date matters. */
   readonly wallMs?: number | undefined
   readonly strikes: readonly Strike[]
   readonly tasks?: ScenarioTasks | undefined
-  /** The known bug that it finds, if it can be put back: with it the scenario fails. */
+  /** The name of the mutant with which this scenario must fail, if any. */
   readonly mutant?: string | undefined
-  /** The checker that fails then. */
+  /** The name of the checker that must detect the mutant. */
   readonly judge?: string | undefined
 }
 
@@ -54,15 +55,15 @@ export interface ScenarioNode {
   readonly isReserve?: boolean | undefined
 }
 
-/** With `calls` only these; otherwise users are drawn. */
+/** Workload settings. If `calls` is present, it replaces the randomly generated calls. */
 type ScenarioTasks = Partial<TaskPlan> & { readonly calls?: readonly PlannedCall[] | undefined }
 
 const FAULTS = [...MESH_FAULTS, ...TASK_FAULTS].map(({ name }) => name)
-/** These faults are between two sides. */
+/** Faults that need a second group of nodes in `others`. */
 const BETWEEN = ['halves', 'bridge', 'isolate', 'one-way', 'flip-flop', 'clog']
 const NODES_MAX = 100
 
-/** Throws with a line for the user: the error and its place. */
+/** Reads and validates a scenario. Errors name the file and the invalid field. */
 export function readScenario(file: string): Scenario {
   let value: unknown
   try {
@@ -81,7 +82,7 @@ export function writeScenario(file: string, scenario: Scenario): void {
   writeFileSync(file, textOf(scenario))
 }
 
-/** Each strike, node and call on a line of its own, for reading and comparing. */
+/** Formats a scenario with one line per fault, node and call, so that it is easy to read and diff. */
 export function textOf(scenario: Scenario): string {
   return `${linesOf(withoutGaps(scenario), '')}\n`
 }
@@ -91,7 +92,7 @@ function linesOf(value: unknown, indent: string): string {
   if (Array.isArray(value) && value.some(each => typeof each === 'object')) {
     return `[\n${value.map(each => `${deeper}${onOneLine(each)}`).join(',\n')}\n${indent}]`
   }
-  // Only the scenario and its users are objects of that length.
+  // Only the top-level object and a workload with calls span several lines.
   const isLong = typeof value === 'object' && value !== null && ('calls' in value || indent === '')
   if (!isLong) return onOneLine(value)
   const fields = Object.entries(value).map(([key, each]) => `${deeper}"${key}": ${linesOf(each, deeper)}`)
@@ -134,7 +135,7 @@ export function checkScenario(value: unknown): Scenario {
   return scenario
 }
 
-/** Defaults for the users of a scenario. */
+/** Default workload settings of a scenario. */
 const TASKS: TaskPlan = { clients: 1, gapMs: 300, recurringMax: 5, repeatShare: 0, embeddedShare: 1 }
 
 export function planOf(scenario: Scenario): MeshPlan {
@@ -217,7 +218,7 @@ function withoutGaps<T>(value: T): T {
   return JSON.parse(JSON.stringify(value)) as T
 }
 
-// --- checks
+// --- schema
 
 const words = (description: string, max = 2000): Schema => Type.String({ maxLength: max, description })
 const ms = (): Schema => Type.Number({ minimum: 0, description: 'a number of milliseconds from 0' })

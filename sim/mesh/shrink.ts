@@ -1,16 +1,16 @@
 /**
- * Shrinks a failing scenario to a small one that fails the same checker: fewer strikes, nodes and calls, less time, and
- * fewer drawn values. Delta debugging (A. Zeller and R. Hildebrandt, 2002), one kind of part after the other, repeated until
- * nothing gets smaller.
+ * Reduces a failing scenario to a smaller one that fails the same checker. It removes faults, nodes, calls and time,
+ * and replaces random values with defaults. It applies delta debugging (A. Zeller and R. Hildebrandt, 2002) to each of
+ * these in turn, until nothing changes.
  *
- * The result need not be the smallest possible: each single part is needed, or the tries were used up.
+ * The result is only locally minimal: no single part can be removed, unless the run limit was reached first.
  */
 
 import type { Scenario, ScenarioNode } from './scenario.ts'
 import type { PlannedCall, PlannedSpec } from './tasks/planned-calls.ts'
 
 export interface ShrinkPorts {
-  /** Runs it, and returns the checkers' messages. `keepsCalls`: and the calls of users. */
+  /** Runs a scenario and returns the checkers' messages. With `keepsCalls`, it also returns the clients' calls. */
   run(
     scenario: Scenario,
     keepsCalls: boolean,
@@ -20,13 +20,13 @@ export interface ShrinkPorts {
 }
 
 interface ShrinkOptions {
-  /** The checker that has to fail: the word before the colon. */
+  /** The name of the checker that must keep failing. */
   readonly judge: string
-  /** The most runs. */
+  /** Maximum number of simulations to run. */
   readonly triesMax: number
 }
 
-/** The name of the checker, from its message. */
+/** Extracts the checker's name from a failure message. */
 export function judgeOf(fault: string): string {
   return fault.split(':')[0] as string
 }
@@ -41,7 +41,7 @@ export async function shrink(
   return { scenario: shrinking.best, tries: shrinking.tries }
 }
 
-/** The time is not shrunk in steps below this. */
+/** Smallest reduction of the duration that is worth trying. */
 const MINUTES_GRAIN = 0.02
 const NODES_MIN = 3
 
@@ -75,7 +75,7 @@ class Shrinking {
     return this.tries >= this.#options.triesMax
   }
 
-  /** Keeps it as the best one if it still fails. */
+  /** Runs a candidate, and adopts it as the best scenario if it still fails. */
   async #try(candidate: Scenario): Promise<boolean> {
     const text = JSON.stringify(candidate)
     if (this.#isOver || this.#known.has(text) || text === JSON.stringify(this.best)) return false
@@ -118,7 +118,7 @@ class Shrinking {
       ...strikes.map(({ atMs }) => atMs),
       ...(tasks?.calls ?? []).map(({ atMs }) => atMs),
     )
-    // Not before the last strike begins, as it has to happen.
+    // The simulation must last until the last fault or call has started.
     const leastMinutes = (lastMs + 1) / 60_000
     for (const share of [0, 0.25, 0.5, 0.75]) {
       const minutes = round(leastMinutes + (this.best.minutes - leastMinutes) * share, 1000)
@@ -131,7 +131,7 @@ class Shrinking {
     }
   }
 
-  /** Removes nodes one by one; later ones get new numbers. */
+  /** Tries to remove each node, renumbering the nodes after it. */
   async #fewerNodes(): Promise<void> {
     for (let node = this.#count() - 1; node >= 0 && this.#count() > NODES_MIN; node--) {
       const fewer = withoutNode(this.best, node)
@@ -144,7 +144,7 @@ class Shrinking {
     return typeof nodes === 'number' ? nodes : nodes.length
   }
 
-  /** Replaces drawn values by defaults, and removes fractions from instants. */
+  /** Tries to replace random values with defaults, and to round times. */
   async #plainer(): Promise<void> {
     const { best } = this
     await this.#try({ ...best, nodes: this.#count(), isEarly: undefined, isCrowded: undefined })
@@ -180,7 +180,7 @@ class Shrinking {
     await this.#try({ ...this.best, strikes })
   }
 
-  /** First fewer drawn users; then their calls are written down, and removed one by one. */
+  /** Simplifies the random workload, then converts it to an explicit list of calls and minimizes that list. */
   async #fewerCalls(): Promise<void> {
     const { tasks } = this.best
     if (tasks === undefined) return
@@ -200,7 +200,7 @@ class Shrinking {
       ...this.best,
       tasks: { ...this.best.tasks, calls: some },
     })
-    // Users without calls would be another fault.
+    // Keep at least one call, because an empty workload fails for a different reason.
     await this.#part('calls', calls, 1, make)
     const left = (): readonly PlannedCall[] => this.best.tasks?.calls ?? []
     await this.#try(make(left().map(call => ({ ...call, atMs: Math.round(call.atMs) }))))
@@ -217,7 +217,7 @@ class Shrinking {
     await this.#try({ ...this.best, tasks: { ...this.best.tasks, ...changes } })
   }
 
-  /** The calls that the users of the best one made, instead of drawn ones. */
+  /** Tries to replace the random workload with a recording of the calls that it made. */
   async #written(): Promise<void> {
     if (this.#isOver) return
     this.tries++
@@ -230,7 +230,7 @@ class Shrinking {
   }
 }
 
-/** The call with the default for a field. */
+/** Returns the call with one field reset to its default. */
 function without(call: PlannedCall, field: keyof PlannedSpec): PlannedCall {
   const tasks = call.tasks.map(task => {
     if (task.spec === undefined) return task
@@ -240,7 +240,7 @@ function without(call: PlannedCall, field: keyof PlannedSpec): PlannedCall {
   return { ...call, tasks }
 }
 
-/** Undefined: another part needs the node. */
+/** Returns the scenario without a node, or undefined if the bootstrap needs that node. */
 function withoutNode(scenario: Scenario, node: number): Scenario | undefined {
   const { nodes, strikes, leftDead } = scenario
   const list: readonly ScenarioNode[] =
@@ -249,7 +249,7 @@ function withoutNode(scenario: Scenario, node: number): Scenario | undefined {
   if (gone?.isFounder === true) return undefined
   const renumbered = (numbers: readonly number[]): number[] =>
     numbers.filter(each => each !== node).map(each => (each > node ? each - 1 : each))
-  // Without this node its co-founders expect one less.
+  // If the node took part in the bootstrap, the others must expect one node fewer.
   const less = gone?.expect === undefined ? 0 : 1
   const left = list
     .filter((_, i) => i !== node)
@@ -274,7 +274,7 @@ function withoutNode(scenario: Scenario, node: number): Scenario | undefined {
   }
 }
 
-/** Its size, in a few words. */
+/** Briefly describes a scenario's size. */
 export function sizeOf({ nodes, strikes, minutes, tasks }: Scenario): string {
   const count = typeof nodes === 'number' ? nodes : nodes.length
   const calls =

@@ -1,21 +1,20 @@
 /**
- * MeshTruth: which nodes are healthy, by the faults of nodes and links and not by any node's view. It is computed again at
- * every change.
+ * The ground truth about node health. It is recomputed from the simulated machines and links after every change, and
+ * never uses a node's view.
  *
- * - A node is **healthy** while its process runs, does not stand still, its machine is not overloaded, and it has good links
- *   both ways with enough other running nodes to be, with itself, a majority of all running ones. A link is good if it is
- *   neither cut nor clogged, both ends have one wire version, it loses at most {@link LOSS_MAX}, and is fast enough for
- *   answers to come in time.
- * - A running node that is not healthy for lack of good links, or because all events reach it late, is **misled**: it may
- *   rightly hold others for dead, and spread that. It stays misled, also over a restart, until it was healthy for the
- *   window.
- * - A link is **jammed** while it loses packets and a frame has waited on it for longer than the shortest suspicion: probes wait
- *   behind all that is sent again, so a loss that an idle mesh tolerates cuts a busy one. A node that lacks its majority without
- *   the jammed links is misled for the window, too.
- * - Two nodes without a good link are **poorly connected** if their only indirect probe path loses packets. The failure detector has
- *   no redundancy then, and may declare either of these two nodes unreachable.
+ * - A node is **healthy** if it is running, neither paused nor overloaded, and has good two-way links to a majority of
+ *   the running nodes (including itself). A good link is not blocked, joins equal wire versions, loses at most {@link
+ *   LOSS_MAX}, and is fast enough for probes.
+ * - A running node that is overloaded or lacks such a majority is **misled**. It may legitimately declare others dead
+ *   and gossip that. It stays misled, even across a restart, until it has been healthy for `windowMs`.
+ * - A lossy link is **jammed** if a frame has waited longer than the shortest suspicion timeout. Probes queue behind
+ *   retransmissions, so loss that an idle mesh tolerates can partition a busy one. A node whose majority depends on
+ *   jammed links is also misled for `windowMs`.
+ * - Two nodes without a good link are **poorly connected** if their only indirect probe path loses packets. The failure
+ *   detector then has no redundancy, and may declare either node unreachable.
  *
- * So an alarm about a member that was healthy for the window is false, unless a node was misled in that time.
+ * An alarm about a member that has been healthy for `windowMs` is therefore false, unless a node was misled in that
+ * time.
  */
 
 import type { SimulatedHost } from '../network/host.ts'
@@ -23,17 +22,17 @@ import { RETRANSMISSION } from '../network/link.ts'
 import type { SimulatedSwitch } from '../network/switch.ts'
 import type { MeshNode } from './node.ts'
 
-/** The loss that the design tolerates. */
+/** The highest packet loss rate that the design tolerates. */
 const LOSS_MAX = 0.3
 
 interface Health {
-  /** Undefined: it is not healthy. */
+  /** When the node became healthy, or undefined if it is unhealthy. */
   healthySince: number | undefined
   isMisled: boolean
   downSince: number | undefined
-  /** When jammed links last left it without a majority. */
+  /** When jammed links last left the node without a majority. */
   jammedAt?: number
-  /** Infinity while the node is poorly connected. */
+  /** Until when poor connectivity justifies alarms about the node. It is Infinity while the condition lasts. */
   poorUntil?: number
 }
 
@@ -43,12 +42,13 @@ export class MeshTruth {
   readonly #health: Health[]
   readonly #windowMs: number
   readonly #latencyMsMax: number
-  /** By link: until when it counts as jammed. */
+  /** The time until which each link counts as jammed. */
   readonly #jammedUntil = new Map<string, number>()
 
   /**
-   * `windowMs`: longer than the longest suspicion of a member, and the spread of its news. `latencyMsMax`: with this latency
-   * in both directions an answer still comes in time. `heldMsMax`: a link that holds a frame up for longer is jammed.
+   * @param windowMs Must exceed the longest suspicion timeout plus the gossip delay.
+   * @param latencyMsMax The highest one-way latency at which a probe still succeeds.
+   * @param heldMsMax A link that delays a frame for longer is jammed.
    */
   constructor(
     theSwitch: SimulatedSwitch,
@@ -67,7 +67,7 @@ export class MeshTruth {
     }
   }
 
-  /** A node or a link has changed. */
+  /** Recomputes the health of all nodes. Call it whenever a node or link changes. */
   update(): void {
     const now = this.#now()
     const up = this.#nodes.filter(node => node.isUp)
@@ -87,26 +87,26 @@ export class MeshTruth {
     }
   }
 
-  /** A new process counts as another one, even if it starts at once. */
+  /** Resets the node's healthy period, even if the restart was immediate. */
   restarted(node: MeshNode): void {
     const health = this.#health[node.number] as Health
     health.healthySince = undefined
     this.update()
   }
 
-  /** How long it has been healthy, ms; undefined if it is not. */
+  /** Returns how long the node has been healthy, or undefined if it is unhealthy. */
   healthyMs(number: number): number | undefined {
     const since = this.#health[number]?.healthySince
     return since === undefined ? undefined : this.#now() - since
   }
 
-  /** A node that may have spread a false alarm in good faith. */
+  /** Returns the name of a node that may legitimately have gossiped a false alarm, if any. */
   misled(): string | undefined {
     const now = this.#now()
     for (const node of this.#nodes) {
       const health = this.#health[node.number] as Health
       this.#relieve(health, now)
-      // A node that was down for so long has no messages on their way.
+      // A node that has been down for the whole window has no gossip in flight.
       const isSilent = health.downSince !== undefined && now - health.downSince > this.#windowMs
       if (health.isMisled && !isSilent) return node.name
       if (health.jammedAt !== undefined && now - health.jammedAt < this.#windowMs) return node.name
@@ -132,7 +132,7 @@ export class MeshTruth {
 
   #jammed(from: SimulatedHost, to: SimulatedHost): void {
     const now = this.#now()
-    // A link that stays jammed says so again by then.
+    // If the link stays jammed, its next retransmission extends this deadline.
     this.#jammedUntil.set(`${from.name} ${to.name}`, now + RETRANSMISSION.mostMs)
     const isJammed = (a: MeshNode, b: MeshNode): boolean =>
       now <= (this.#jammedUntil.get(`${a.host.name} ${b.host.name}`) ?? Number.NEGATIVE_INFINITY)
@@ -160,7 +160,7 @@ export class MeshTruth {
 
   #isGood(from: MeshNode, to: MeshNode): boolean {
     const { isBlocked, loss, latencyMs, jitterMs } = this.#switch.link(from.host, to.host)
-    // Combined chances of several causes have rounding errors.
+    // The epsilon allows for rounding errors in combined loss probabilities.
     return (
       !isBlocked &&
       from.wire === to.wire &&

@@ -1,4 +1,7 @@
-/** The end of a run with tasks, once all is healed: the mesh comes to rest, and what the checkers need is read from each node. */
+/**
+ * The final phase of a simulation with tasks. After the faults end, it lets the mesh settle, and collects the data that
+ * the checkers need from each node.
+ */
 
 import { SimulatedProcess } from '../process.ts'
 import type { Trace } from '../trace.ts'
@@ -12,21 +15,21 @@ import type { MeshTasks } from './tasks/mesh-tasks.ts'
 import type { Inspection, TaskHistory } from './tasks/task-history.ts'
 
 export const REST_MS = 60_000
-/** After healing the views of a mesh with tasks settle within this: nodes that stay away are gone by then. */
+/** Time limit for the membership views to settle, which includes declaring lost members gone. */
 const SETTLE_MS_MAX = 120_000
-/** Without a view change for this long, ranges are in their place or on their way. */
+/** The views count as settled after this long without a change. */
 const QUIET_MS = 5000
-/** Then each range has one owner and equal records within this. */
+/** Time limit, after the views settle, for each range to have one owner and equal replicas. */
 const CONVERGE_MS_MAX = 10_000
-/** A node that was cut off has caught up within this after there is one view, while users go on. */
+/** Time limit, after the views agree, for a partitioned node to catch up while calls continue. */
 const CATCH_UP_MS_MAX = 15_000
-/** By then no other store has any of the records. */
+/** Time limit for former replicas to delete their records. */
 const CUSTODY_MS_MAX = 45_000
-/** Runs that are asked about at the end. */
+/** Maximum number of runs for which `explain` is called at the end. */
 const EXPLAINED_MAX = 40
-/** Runs that begin one at a time after a crash have all begun within this (src/engine/runs/quarantine.ts). */
+/** All runs that are quarantined after a crash start within this time (src/engine/runs/quarantine.ts). */
 const BACKLOG_MS_MAX = 63_000
-/** Tasks that are due at the end are run within this. */
+/** Time allowed for the last due tasks to run. */
 const TAIL_MS = 32_000
 /** A run without progress for this long is stuck. The longest legitimate wait is a minute: before a clean-up, or after a crash. */
 const STALL_MS = 75_000
@@ -39,9 +42,9 @@ interface WindDownParts {
   readonly history: MeshHistory
   readonly nodes: readonly EngineNode[]
   readonly users: MeshTasks
-  /** False: it was not met within the limit. */
+  /** Advances time until the predicate is true. Returns false if the limit is reached first. */
   runUntil(predicate: () => boolean, limitMs: number): Promise<boolean>
-  /** Throws then. */
+  /** Like `runUntil`, but throws if the limit is reached. */
   until(what: string, predicate: () => boolean, limitMs: number): Promise<void>
 }
 
@@ -52,7 +55,10 @@ export class WindDown {
     this.#parts = parts
   }
 
-  /** Calls are answered, ranges move to their places, and due tasks run. None of this is required here: the checkers do that. */
+  /**
+   * Waits for pending calls, range transfers and due tasks. It only records the results, and leaves failures to the
+   * checkers.
+   */
   async run(tasks: TaskHistory, isRush: boolean): Promise<void> {
     const { clock, history, trace } = this.#parts
     if (isRush) {
@@ -67,7 +73,8 @@ export class WindDown {
     if (!isAnswered) history.count('calls never answered', this.#parts.users.openCount)
     await this.#findBroken()
     const quietFor = (): number => clock.monotonic() - (history.views.at(-1)?.at ?? 0)
-    // A member that is away stays in its lists, and stores that keep its ranges meanwhile wait, until it is gone.
+    // An unreachable member stays in its replica lists until it is declared gone, so placement is not final before
+    // then.
     const isAnybodyAway = (): boolean => {
       const seen = this.#parts.nodes.find(node => node.isUp)?.membership?.view.stores ?? []
       return seen.some(({ state }) => state === 'away')
@@ -110,7 +117,7 @@ export class WindDown {
     await this.#parts.until('the final reads', () => isOver, REST_MS)
   }
 
-  /** A disk that was wiped may have been the only one that decided about strict tasks. */
+  /** Runs the operator's recovery command, because a wiped disk may have belonged to the only Raft voter. */
   async #recover(): Promise<boolean> {
     let recovered: boolean | undefined
     const act = async (): Promise<boolean> => {
@@ -124,12 +131,12 @@ export class WindDown {
     if (recovered !== true) return false
     const { history } = this.#parts
     history.count('recovered')
-    // Strict tasks have waited for it since that disk was lost.
+    // Record the outage as a fault, because strict tasks have been blocked since the disk was lost.
     history.strikes.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
     return true
   }
 
-  /** Reads every record, so that an engine with a broken one detects it now, and is back before it is judged. */
+  /** Reads every record, so that an engine with a corrupt record detects it and restarts before the checks. */
   async #findBroken(): Promise<void> {
     const lives = (): string => this.#parts.nodes.map(({ life }) => life).join()
     const isThere = (node: EngineNode): boolean => node.isRetired || node.life !== undefined
@@ -140,7 +147,7 @@ export class WindDown {
     }
   }
 
-  /** Until each range has converged at one look. Returns the ranges that never did, with the reasons. */
+  /** Polls until each range has been seen converged once. Returns the ranges that never were, with the reasons. */
   async #converge(
     tasks: TaskHistory,
     limitMs: number,
@@ -161,7 +168,7 @@ export class WindDown {
     }
   }
 
-  /** Each range as each running node has it. */
+  /** Inspects every range on every running node. */
   async #look(): Promise<Inspection[]> {
     const found: Inspection[] = []
     const open = new Set<{ readonly node: EngineNode; readonly life: number | undefined }>()
@@ -177,13 +184,13 @@ export class WindDown {
           .finally(() => open.delete(asked))
       }
     }
-    // An engine that dies of what it reads answers nothing more.
+    // An engine that stops on a corrupt record never responds.
     const isOver = (): boolean => [...open].every(({ node, life }) => node.life !== life)
     await this.#parts.until('a look at all ranges', isOver, REST_MS)
     return found
   }
 
-  /** Until no run waits for its turn: what it does then may take the whole tail. */
+  /** Waits until no run is queued, because the last run to start may need all of `FINAL_RUNS_MS`. */
   async #workOff(first: readonly Gauge[]): Promise<void> {
     const { clock, history } = this.#parts
     const until = clock.monotonic() + BACKLOG_MS_MAX
@@ -193,7 +200,7 @@ export class WindDown {
     }
   }
 
-  /** Measures the open work of each node when users have no new calls. */
+  /** Samples the resource usage and backlog of every running node. */
   async #gauge(): Promise<Gauge[]> {
     const { clock, trace, history } = this.#parts
     const asker = new SimulatedProcess(clock, trace)

@@ -1,22 +1,25 @@
 /**
- * Whether a run did enough to prove anything. One that passes because there were hardly any calls, or because its faults
- * never struck, would look like a good one.
+ * Detects simulations that did too little to be meaningful. Without this check, a run with almost no calls or faults
+ * would count as a pass.
  */
 
 import { HOURS_MIN, longLives } from './checkers/hourly-growth.ts'
 import type { MeshHistory } from './history.ts'
 import { LONG_MINUTES, type MeshPlan } from './planner.ts'
 
-/** Of sixty seeds of half a minute with a call each 600 ms the slowest made 98 for each minute, and 100 attempts. */
+/**
+ * Set well below the observed minimum. The slowest of sixty 30 s seeds with a 600 ms call gap made 98 calls and 100
+ * attempts per minute.
+ */
 const CALLS_A_MINUTE_MIN = 20
 const ATTEMPTS_A_MINUTE_MIN = 20
-/** In long runs users make fewer calls. */
+/** Scales the minimums for long simulations, which make calls less often. */
 const LONG_SHARE = 0.15
-/** In a few seconds their number is chance. */
+/** Shorter simulations get lower minimums, because their call counts vary more. */
 const SHORT_MINUTES = 0.5
 const SHORT_SHARE = 0.5
 
-/** A sentence about the missing work; for runs that ended properly. */
+/** Describes what a finished simulation failed to exercise, or returns undefined if it did enough. */
 export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: number): string | undefined {
   const { counters } = history
   const struck = history.strikes.length
@@ -27,7 +30,7 @@ export function tooLittleWork(plan: MeshPlan, history: MeshHistory, minutes: num
   if (started < wanted) return `${started} of ${wanted} nodes started`
   if (plan.tasks === undefined) return undefined
   const calls = counters['acknowledged calls'] ?? 0
-  // The number of planned calls is known.
+  // The minimum rates do not apply to an explicit list of calls.
   if (plan.tasks.calls !== undefined)
     return calls === 0 && plan.tasks.calls.length > 0 ? 'no call was acknowledged' : undefined
   const share = minutes * shareOf(minutes)

@@ -1,6 +1,6 @@
 /**
- * Runs a mesh: its nodes and its faults for some virtual minutes; then everything is healed, and all nodes have to come to
- * one view within a bound, and to rest; then they stop in an orderly way. run.ts has it judged.
+ * Drives a mesh simulation. The nodes run under faults for some virtual minutes. The faults then end, and the nodes
+ * must agree on one view in bounded time, settle, and shut down gracefully. run.ts then runs the checkers.
  */
 
 import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
@@ -29,7 +29,7 @@ import { REST_MS, WindDown } from './wind-down.ts'
 
 const FOUNDING_MS_MAX = 120_000
 const STOP_MS_MAX = 30_000
-/** A crowd need not agree: it only gets the time to break a rule. */
+/** How long to wait when more nodes start than `expect`. They need not agree, but get time to violate an invariant. */
 const CROWD_MS = 20_000
 /** A link is jammed if a frame takes longer than a call waits for its write quorum. */
 const JAM_MS = 5000
@@ -54,11 +54,14 @@ export class MeshWorld {
   readonly #tasks: MeshTasks | undefined
   readonly #latest = new Map<number, MemberView>()
   /**
-   * How long a member must have been healthy for an alarm about it to be false: the longest suspicion, and the spread of its
-   * news.
+   * An alarm is false if the member has been healthy for this long. It covers the longest suspicion timeout plus the
+   * gossip delay.
    */
   readonly windowMs: number
-  /** The time after healing until there is one view: the last failures are detected, dials and backoffs end, news spreads. */
+  /**
+   * Time limit for agreeing on one view after the faults end. It covers failure detection, reconnect backoff and
+   * gossip.
+   */
   readonly #agreeMsMax: number
   #isHealed = false
 
@@ -128,7 +131,7 @@ export class MeshWorld {
     }
   }
 
-  /** The calls of users so far. */
+  /** The calls that clients have made so far. */
   get calls(): readonly PlannedCall[] {
     return this.#tasks?.calls ?? []
   }
@@ -171,7 +174,7 @@ export class MeshWorld {
   async #runFaults(lastsMs: number): Promise<void> {
     const { clock, history } = this.#ports
     const run = (ms: number): Promise<boolean> => clock.runUntil(() => history.faults.length > 0, ms)
-    // Planned calls go on during the hours' quiet times.
+    // Skip hourly sampling for explicit calls, because they would continue during the idle periods.
     const users = this.#plan.tasks?.calls === undefined ? this.#tasks : undefined
     const doneMs = users === undefined ? 0 : await runHours(lastsMs, run, users, this.#nodes, history)
     await run(lastsMs - doneMs)
@@ -203,7 +206,7 @@ export class MeshWorld {
     else Object.assign(last, { from: Math.min(last.from, from), to: Math.max(last.to, to) })
   }
 
-  /** Ends all lasting faults and starts all nodes; then some die for good. */
+  /** Ends all faults and starts all nodes, except for those in `leftDead`, which it kills. */
   #heal(): void {
     const { trace, history, random } = this.#ports
     trace.note('healing')
@@ -225,7 +228,7 @@ export class MeshWorld {
 
   async #runUntilAgreed(): Promise<boolean> {
     const { clock, history, trace } = this.#ports
-    // The last crashes are detected by suspicions, which the bound includes.
+    // The limit includes the suspicion timeout needed to detect the last crashes.
     const limitMs = this.#plan.isCrowded ? CROWD_MS : this.#agreeMsMax
     const met = await this.#runUntil(() => this.#agree(), limitMs)
     if (met) history.agreedAt = clock.monotonic()
@@ -257,7 +260,7 @@ export class MeshWorld {
     await this.#until('an orderly stop', () => left === 0, STOP_MS_MAX)
   }
 
-  /** All running nodes have one view, in which they are live and no others are. */
+  /** Whether all running nodes have the same view, in which exactly those nodes are live. */
   #agree(): boolean {
     const up = this.#nodes.filter(node => node.isUp)
     const there = this.#nodes.filter(node => !node.isRetired)
@@ -279,7 +282,7 @@ export class MeshWorld {
     this.#update()
   }
 
-  /** A node or a link has changed. */
+  /** Recomputes node health and states after a node or link changes. */
   #update(): void {
     this.#truth.update()
     this.#states.update()
@@ -291,7 +294,7 @@ export class MeshWorld {
     const before = new Map(latest?.stores.map(each => [each.store, each]))
     this.#latest.set(node.number, view)
     history.views.push({ at: history.now, node: node.number, view })
-    // The first view of a process is the one from its disk.
+    // A process loads its first view from disk, so that view raises no alarms.
     if (latest === undefined) return
     for (const { store, boot, state } of view.stores) {
       const about = this.#nodes.find(each => each.store === store && each.boot === boot)
@@ -315,7 +318,7 @@ export class MeshWorld {
     addresses: readonly string[],
     isFirstStore: boolean,
   ): Partial<MeshOptions> {
-    // A store with a lost disk joins: it does not take part in the founding.
+    // A node that has lost its disk only joins, and takes no part in the bootstrap.
     const isFounding = isFirstStore && !isFounder
     return {
       zone,

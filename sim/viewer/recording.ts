@@ -1,13 +1,13 @@
 /**
- * A recording: the data of a run for the page. It has lanes, and items in them, with or without a length, each of a kind
- * (kinds.ts). Instants are on the run's monotonic clock, in ms, as in the checkers' messages. Pure: it runs in Node, which
- * packs it, and in the page, which unpacks it.
+ * The data model of the timeline viewer. A recording has lanes, which contain points and spans of the kinds in
+ * kinds.ts. Times are milliseconds on the simulation's monotonic clock. Node.js packs the recording, and the browser
+ * unpacks it.
  */
 
 import { KIND_NAMES, type Kind } from './kinds.ts'
 
 export interface Lane {
-  /** The checkers' name for it: n3, client 0. */
+  /** The name that checker messages use, such as `n3` or `client 0`. */
   readonly name: string
   readonly title: string
 }
@@ -16,32 +16,32 @@ export type Detail = readonly [name: string, value: string]
 
 export interface Item {
   readonly kind: Kind
-  /** The index of its lane. */
+  /** Index of the item's lane. */
   readonly lane: number
   readonly from: number
-  /** Undefined: it has no length. Infinity: it did not end in this run. */
+  /** The end time. It is undefined for a point event, and Infinity for a span that never ended. */
   readonly to?: number | undefined
   readonly text: string
   readonly task?: string | undefined
   readonly range?: number | undefined
-  /** Other lanes that it involves. */
+  /** Indices of other lanes that the item involves. */
   readonly others?: readonly number[] | undefined
   readonly details?: readonly Detail[] | undefined
 }
 
 export interface Recording {
   readonly lanes: readonly Lane[]
-  /** In the order of their beginnings. */
+  /** The items, sorted by start time. */
   readonly items: readonly Item[]
   readonly from: number
   readonly to: number
-  /** The true wall clock minus the monotonic clock, ms; if it jumped, at the beginning. */
+  /** Wall-clock time minus monotonic time at the start of the simulation, in ms. */
   readonly wallOffset: number
-  /** 0: no ranges are shown. */
+  /** Number of hash ranges, or 0 if ranges are not shown. */
   readonly ranges: number
 }
 
-/** A checker's message, and the part of the run that it is about. */
+/** A checker's message, with the task, ranges, nodes and time span that it mentions. */
 export interface Violation {
   readonly checker: string
   /** The first line of the message. */
@@ -50,12 +50,12 @@ export interface Violation {
   readonly task: string | undefined
   readonly ranges: readonly number[]
   readonly lanes: readonly number[]
-  /** The instants in the message, or the page's best guess. */
+  /** The time span mentioned in the message, or an estimate if it mentions none. */
   readonly from: number
   readonly to: number
 }
 
-/** All data of a page. */
+/** The data embedded in the viewer's HTML file. */
 export interface PageData {
   readonly title: string
   readonly facts: readonly Detail[]
@@ -67,10 +67,10 @@ type PackedItem = readonly [
   kind: number,
   lane: number,
   from: number,
-  /** null: none; -1: no end. */
+  /** The duration. It is null for a point event, and -1 for a span that never ended. */
   length: number | null,
   text: string,
-  /** An index, or -1. */
+  /** Index into `tasks`, or -1 for no task. */
   task: number,
   range: number,
   others: readonly number[] | 0,
@@ -83,7 +83,7 @@ interface Packed extends Omit<Recording, 'items'> {
   readonly items: readonly PackedItem[]
 }
 
-/** Each id of a task is stored once, and names of members are left out: a third of the plain size. */
+/** Shrinks a recording to about a third by storing items as tuples, and each task ID only once. */
 export function packed({ items, ...rest }: Recording): Packed {
   const tasks = new Map<string, number>()
   const numberOf = (task: string): number => {
@@ -125,10 +125,7 @@ export function unpacked({ kinds, tasks, items, ...rest }: Packed): Recording {
   }
 }
 
-/**
- * Sorted by beginning, and in recorded order at equal instants. Items outside of the run are left out: a task may be due
- * tomorrow.
- */
+/** Stably sorts items by start time. Drops items outside the simulated period, such as a due time on the next day. */
 export function inOrder(items: readonly Item[], from: number, to: number): Item[] {
   return items.filter(each => each.from >= from && each.from <= to).sort((a, b) => a.from - b.from)
 }

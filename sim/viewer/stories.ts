@@ -1,4 +1,4 @@
-/** The calls of users and the attempts of handlers as items of a recording, for one node and for a mesh. */
+/** Converts a task's calls and attempts to timeline items, for both standalone and mesh simulations. */
 
 import { rangeOf } from '../../src/lib/hash.ts'
 import type { Attempt, Op, Story } from '../history.ts'
@@ -6,18 +6,18 @@ import type { Kind } from './kinds.ts'
 import type { Detail, Item } from './recording.ts'
 
 interface StoryPlaces {
-  /** 0: ranges are not shown. */
+  /** Number of hash ranges, or 0 if ranges are not shown. */
   readonly ranges: number
-  /** The lane of a call, by its caller. */
+  /** Returns the lane and display name for a caller ID. */
   caller(hex: string): { readonly lane: number; readonly name: string }
-  /** The lane of an attempt: that of a client, or of a node of a mesh. */
+  /** Returns the lane of the client or mesh node that ran an attempt. */
   worker(number: number): number
-  /** The lane of the node that a call was sent to; undefined if there is only one node. */
+  /** Returns the lane of a node. */
   node(number: number): number
   atOf(wall: number): number
 }
 
-/** A call in a mesh, with each sending and each answer. */
+/** A call, with the individual transmissions and responses that a mesh simulation records. */
 interface SentOp extends Op {
   readonly sends?: readonly { readonly at: number; readonly node: number }[]
   readonly answers?: readonly { readonly at: number; readonly node: number; readonly code: string }[]

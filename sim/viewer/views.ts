@@ -1,4 +1,4 @@
-/** The views of each node over time. */
+/** Converts each node's membership views to timeline items. */
 
 import type { MemberView, ViewStore } from '../../src/protocols/membership/view.ts'
 import type { Item } from './recording.ts'
@@ -50,7 +50,7 @@ function memberOf({ node, boot, store, zone }: ViewStore): string {
   return `${node} boot ${boot}, store ${store.slice(0, 6)}${zone === '' ? '' : `, zone ${zone}`}`
 }
 
-/** The differences from the previous view, a line each. */
+/** Describes the changes since the previous view, one line per member. */
 function changesOf(before: MemberView | undefined, after: MemberView): string[] {
   if (before === undefined) return []
   const known = new Map(before.stores.map(each => [each.store, each]))

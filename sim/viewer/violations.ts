@@ -1,14 +1,14 @@
 /**
- * Finds the subject of a checker's message: the task, the ranges and the nodes in its first line, and the time. Checkers
- * write for people; the page parses these sentences, so that checkers need no second format.
+ * Extracts the task, ranges, nodes and time span from the first line of a checker's message. Parsing the text means
+ * that checkers need no structured output format.
  */
 
 import { rangeOf } from '../../src/lib/hash.ts'
 import type { Recording, Violation } from './recording.ts'
 
-/** An instant in the messages of mesh checkers: `61.250 s`. `for 5.000 s` is a duration. */
+/** Matches a time in a mesh checker's message, such as `61.250 s`, but not a duration such as `for 5.000 s`. */
 const IN_SECONDS = /(?<!for )\b(\d+\.\d{3}) s\b/g
-/** In the messages of checkers of one node, and before faults found during the run: `at 61250.125`, ms. */
+/** Matches a time in milliseconds in a standalone simulation's message, such as `at 61250.125`. */
 const IN_MS = /\b(?:at|of) (\d+\.\d{3})\b(?! s\b)/g
 
 export function violationsOf(faults: readonly string[], recording: Recording): Violation[] {
@@ -35,14 +35,14 @@ function violationOf(fault: string, recording: Recording, tasks: readonly string
   }
 }
 
-/** The longest matching id, as one id may be the beginning of another. */
+/** Returns the longest task ID in the message, because one ID may be a prefix of another. */
 function taskIn(words: string, tasks: readonly string[]): string | undefined {
   let found: string | undefined
   for (const task of tasks) {
     const at = words.indexOf(task)
     if (at < 0 || task.length <= (found?.length ?? 0)) continue
     const [before, after] = [words[at - 1] ?? ' ', words[at + task.length] ?? ' ']
-    // The id of a run begins with that of its task: key-3@1735689600000.
+    // Allow `@` after the ID, so that a run ID such as key-3@1735689600000 matches its task.
     if (!/[\w-]/.test(before) && !/[\w-]/.test(after)) found = task
   }
   return found
@@ -66,7 +66,7 @@ function whenOf(
     ...[...words.matchAll(IN_MS)].map(([, ms]) => Number(ms)),
   ].filter(isInRun)
   if (instants.length > 0) return { from: Math.min(...instants), to: Math.max(...instants) }
-  // Without an instant: the last event of its task, or the end.
+  // The message mentions no time, so use the task's last event or the end of the simulation.
   const last = task === undefined ? undefined : items.findLast(each => each.task === task)
   const at = last?.from ?? to
   return { from: at, to: at }

@@ -1,4 +1,4 @@
-/** Writes the page: one file with its style, script and data, which loads nothing else. */
+/** Builds the timeline viewer as one self-contained HTML file with inline styles, script and data. */
 
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -29,13 +29,13 @@ export function pageOf({ title, facts, recording, faults }: PageParts): string {
   })
 }
 
-/** Fills each place of the template once; inserted text is not searched again. */
+/** Replaces the placeholders in one pass, so that inserted text is never treated as a placeholder. */
 function filled(template: string, parts: Readonly<Record<string, string>>): string {
   const places = Object.keys(parts).map(place => place.replaceAll(/[.*]/g, '\\$&'))
   return template.replaceAll(new RegExp(places.join('|'), 'g'), place => parts[place] ?? '')
 }
 
-/** JSON inside a script element, which only a `<` can end. */
+/** Escapes `<`, so that the JSON cannot close the script element that contains it. */
 function escapedJson(value: unknown): string {
   return JSON.stringify(value).replaceAll('<', '\\u003c')
 }

@@ -1,6 +1,6 @@
 /**
- * The handlers of the audit workload. Each invocation draws a unique ticket, and derives its duration, its follow-ups and its result
- * from that ticket. Any effect of an attempt that did not count is therefore recognizable.
+ * The handlers of the audit workload. Each invocation gets a unique number (its ticket), and derives its duration,
+ * follow-ups and result from it. Any effect of an uncommitted attempt is therefore recognizable.
  */
 
 import type { Run } from '../../../src/api/handlers/run.ts'

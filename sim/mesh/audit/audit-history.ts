@@ -47,7 +47,7 @@ export interface Invocation {
   returnedAt: number | undefined
 }
 
-/** The end of a run, as one node reported it. */
+/** The outcome of a run, as one node reported it. */
 export interface ReportedEnd extends Pick<RunView, 'state' | 'result' | 'error'> {
   readonly source: 'result()' | 'runs()' | 'an event' | 'the run history'
   readonly at: number
@@ -55,7 +55,7 @@ export interface ReportedEnd extends Pick<RunView, 'state' | 'result' | 'error'>
 }
 
 export interface TaskRead extends Reply<Pick<TaskView, 'state' | 'nextAt'> | null> {
-  /** The read happened after all faults had healed and the mesh had come to rest. */
+  /** Whether the read happened after all faults had ended and the mesh had settled. */
   readonly isFinal: boolean
 }
 

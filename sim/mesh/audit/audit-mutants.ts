@@ -1,4 +1,6 @@
-/** Known bugs that break a guarantee during a network partition. The checkers of the audit workload must find each of them. */
+/**
+ * Mutants that break a guarantee during a network partition. The audit workload's checkers must detect each of them.
+ */
 
 import { Intents } from '../../../src/engine/mesh/ranges/intents.ts'
 import { Owners } from '../../../src/engine/mesh/ranges/owners.ts'
@@ -88,7 +90,10 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
   ),
 ]
 
-/** An isolated owner keeps working, and applies the selected changes when their commit fails or times out. */
+/**
+ * Creates a mutant in which an isolated owner keeps working, and applies the selected changes even if their commit
+ * fails.
+ */
 function leaking(name: string, what: string, selects: Selector): Mutant {
   let catchingUp: { readonly intents: Intents; readonly replica: RangeReplica }
   const tenures = new WeakMap<object, typeof catchingUp>()
@@ -120,7 +125,7 @@ function leaking(name: string, what: string, selects: Selector): Mutant {
         return newActor.call(this)
       }
     }),
-    // A tenure opens its drafts immediately after it has caught up.
+    // Remember the replica for `open`, which a new owner calls immediately after catching up.
     patched('catchUp', '', Intents.prototype, 'catchUp', catchUp => {
       return function (this: unknown, ...args) {
         catchingUp = { intents: this as Intents, replica: args[0] as RangeReplica }

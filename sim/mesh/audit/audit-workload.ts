@@ -44,7 +44,7 @@ export class AuditWorkload {
     this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin(hasStrict) })
   }
 
-  /** A user is still retrying a call or waiting for a result. */
+  /** Whether any user is still retrying a call or waiting for a result. */
   get isPending(): boolean {
     return this.#pending > 0
   }
@@ -176,7 +176,7 @@ export class AuditWorkload {
     task.ends.push({ ...run, source, runId: run.id, at: this.#ports.clock.monotonic() })
   }
 
-  /** A rejection stays unhandled, which fails the simulation. */
+  /** Counts pending work. A rejection is deliberately left unhandled, so that it fails the simulation. */
   #track(work: Promise<void>): void {
     this.#pending++
     void work.finally(() => this.#pending--)

@@ -19,13 +19,13 @@ export interface BalancerPorts {
 
 export type Request<T> = (client: BaseClient, signal: AbortSignal) => Promise<T>
 
-/** Longer than a node waits for replicas before it answers NOT_DURABLE. */
+/** This exceeds the time that a node waits for replicas before it responds with NOT_DURABLE. */
 const TIMEOUT_MS = 7000
 
 export class LoadBalancer {
   readonly #ports: BalancerPorts
   readonly #process: SimulatedProcess
-  /** By node and process start. */
+  /** One client per node incarnation. */
   readonly #clients = new Map<string, BaseClient>()
 
   constructor(ports: BalancerPorts) {
@@ -33,7 +33,7 @@ export class LoadBalancer {
     this.#process = new SimulatedProcess(ports.clock, ports.trace)
   }
 
-  /** `random` chooses the node. */
+  /** Sends a request to a node chosen with `random`, and returns the response or error code. */
   async send<T>(random: SeededRandom, request: Request<T>): Promise<Reply<T>> {
     const { clock, nodes } = this.#ports
     const running = nodes.filter(({ life }) => life !== undefined)

@@ -18,7 +18,7 @@ interface Evidence {
   readonly task: AuditedTask
   /** The invocations of the task itself, without its children and follow-ups. */
   readonly own: readonly Invocation[]
-  /** All reported ends of the task, or of one of its children or follow-ups. */
+  /** Returns all reported outcomes of the task, or of one of its children or follow-ups. */
   readonly endsOf: (taskId: string) => readonly ReportedEnd[]
 }
 
@@ -38,7 +38,10 @@ export const AUDIT_CHECKERS: readonly MeshChecker[] = [
   checkerOf('completion', completion, 'liveness'),
 ]
 
-/** A strict one-shot has one run, however often its creation is retried. An at-most-once run starts once. Fences grow. */
+/**
+ * A strict one-off task has one run, however often its creation is retried. An at-most-once run starts once. Fencing
+ * tokens increase.
+ */
 function* starts({ task, own }: Evidence): Iterable<string> {
   const { job, invocations, calls } = task
   const cancelledAt = calls.find(({ method }) => method === 'cancel')?.sentAt ?? Number.POSITIVE_INFINITY
@@ -60,7 +63,7 @@ function* starts({ task, own }: Evidence): Iterable<string> {
   }
 }
 
-/** Every reported end has a cause. All nodes and all calls report the same end of a strict run, at all times. */
+/** Every reported outcome has a cause. All nodes and APIs always report the same outcome for a strict run. */
 function* results({ task, own, endsOf }: Evidence): Iterable<string> {
   const ends = endsOf(task.id)
   for (const end of ends) if (!hasCause(task, own, end)) yield `${describeEnd(end)} without a cause`
@@ -156,7 +159,10 @@ function* triggers({ history, task, own, endsOf }: Evidence): Iterable<string> {
   }
 }
 
-/** An acknowledged creation, pause, cancel or skip of a recurring task lasts, although the creation is retried. */
+/**
+ * An acknowledged creation, pause, cancellation or skip of a recurring task stays in effect when the creation is
+ * retried.
+ */
 function* acknowledged({ history, task, own }: Evidence): Iterable<string> {
   const { kind } = task.job
   if (kind === 'lottery' || acksOf(task, 'schedule').length === 0) return
@@ -179,7 +185,7 @@ function* acknowledged({ history, task, own }: Evidence): Iterable<string> {
   if (late !== undefined) yield `${late.runId} started, but was due after the ${kind} of ${seconds(ack.at)}`
 }
 
-/** Liveness: a mesh at rest answers reads, and every acknowledged one-shot has ended. */
+/** Liveness: after recovery, reads succeed and every acknowledged one-off task has finished. */
 function* completion({ history, task, endsOf }: Evidence): Iterable<string> {
   history.count(`audited tasks, ${task.job.guarantee}`)
   const reads = task.reads.filter(({ isFinal }) => isFinal)

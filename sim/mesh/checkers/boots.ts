@@ -1,9 +1,9 @@
 /**
- * The boot of a store never goes back unnoticed: no view takes a lower one than it has seen, and a store that starts from an
- * old disk, with a boot that was used before, is detected by nodes that knew that boot.
+ * Checks that a member's boot counter never decreases undetected. No view may show a lower boot number than its node
+ * has seen before. If a member starts from an old disk image and reuses a boot number, the nodes that knew that number
+ * must detect it.
  *
- * News is spread at once and synced a moment later: the next process may not know news from just before the end of the last
- * one.
+ * Membership updates are gossiped before they are synced, so a node may forget updates from just before a crash.
  */
 
 import type { StoreId } from '../../../src/protocols/membership/view.ts'
@@ -11,7 +11,7 @@ import type { MeshHistory, StoreStart, ViewReport } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { busyMs } from './trouble.ts'
 
-/** Longer than any write takes. */
+/** Upper bound on the duration of a synced write. */
 const SYNC_MS_MAX = 1000
 
 export const boots: MeshChecker = {
@@ -40,7 +40,7 @@ export const boots: MeshChecker = {
         ({ store, code, at }) => store === start.store && code === 'ROLLED_BACK' && at >= start.at,
       )
       if (isNoticed || !isKnownToOthers(history, start)) continue
-      // It may have died before it could meet any other node; then its store must not be live in the end.
+      // The member may have died before it contacted any peer. It must then not be live in the final view.
       const end = history.views.at(-1)?.view.stores.find(({ store }) => store === start.store)
       const isLast = startOf(history, start.node, Number.POSITIVE_INFINITY)?.store === start.store
       if (isLast || end?.state === 'live') {
@@ -50,7 +50,7 @@ export const boots: MeshChecker = {
   },
 }
 
-/** Starts with a boot that the store had used before. */
+/** Returns the starts that reused a boot number. */
 function startedFromOldDisks(history: MeshHistory): StoreStart[] {
   const highest = new Map<StoreId, number>()
   return history.starts.filter(({ store, boot }) => {
@@ -60,7 +60,7 @@ function startedFromOldDisks(history: MeshHistory): StoreStart[] {
   })
 }
 
-/** Another node had that boot on its disk, and still has that disk. */
+/** Whether another node had stored this boot number, on a disk that it still has. */
 function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: StoreStart): boolean {
   return history.views.some(report => {
     if (report.node === node || report.at >= at || !staysKnown(history, report)) return false
@@ -70,7 +70,7 @@ function isKnownToOthers(history: MeshHistory, { store, boot, node, at }: StoreS
   })
 }
 
-/** The process that saw it lived long enough to sync it: once its disk had space, and its machine time. */
+/** Whether the process lived long enough to sync the view, allowing for a full disk or an overloaded machine. */
 function staysKnown(history: MeshHistory, { at, node }: ViewReport): boolean {
   let since = at
   for (const { fault, nodes, from, to } of history.strikes) {

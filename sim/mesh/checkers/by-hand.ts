@@ -1,4 +1,4 @@
-/** Runs by hand, as far as the calls show them. */
+/** Identifies manually triggered runs from the recorded calls. */
 
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -10,8 +10,8 @@ import { MOVED_MS } from './timeliness.ts'
 import { heardUntil, ranWithin, wereSeveralDown } from './trouble.ts'
 
 /**
- * A trigger made it, or may have: one that was sent again may have made two, and a refused one is a new request when it
- * comes again.
+ * Whether a trigger call may have created the run. A retried trigger can create a second run, and the retry of a
+ * rejected trigger counts as a new request.
  */
 export function isByHand(
   history: MeshHistory,
@@ -25,7 +25,7 @@ export function isByHand(
     if (answer?.run === runId) return true
     // One request never makes two runs of a strict task.
     if (answer !== undefined && guaranteeOf(story) !== 'at-least-once') return false
-    // A node that does not know of it, as most others are down, answers it again with another run.
+    // While several nodes are down, a node may not recognize the retry and may create another run.
     const isNew = (each: (typeof answers)[number]): boolean =>
       each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at)
     if (answers.some(each => isNew(each) && Math.abs(tasks.atOf(instant) - each.at) <= MOVED_MS)) return true
@@ -38,14 +38,14 @@ export function isByHand(
   })
 }
 
-/** The latest time that any clock may show. */
+/** Returns an upper bound on any node's wall clock at the monotonic time `at`. */
 export function latestWall({ skews, wallOffset }: TaskHistory, at: number): number {
   return at + wallOffset + Math.max(0, ...skews.map(({ ms }) => Math.abs(ms)))
 }
 
 /**
- * It was lost with a disk before other stores had it, and its caller was not told of it: the call came again, and made
- * another run. A scheduled run is repeated instead.
+ * Whether a triggered run was lost with a disk before it was replicated or acknowledged. The retried trigger then
+ * creates a different run, whereas a scheduled run would be repeated.
  */
 export function isLostByHand(history: MeshHistory, tasks: TaskHistory, attempt: Attempt): boolean {
   const { runId, instant } = attempt
@@ -54,7 +54,7 @@ export function isLostByHand(history: MeshHistory, tasks: TaskHistory, attempt: 
   return isByHand(history, tasks, story, runId, instant) && wentWithItsDisk(history, attempt)
 }
 
-/** The disk with its end was lost so soon that other stores need not have it, or before any other one ran. */
+/** Whether a disk was lost before the attempt's outcome had to be replicated, or before any other node was running. */
 export function wentWithItsDisk(history: MeshHistory, { endedAt = 0 }: Attempt): boolean {
   const until = keptBy(history, endedAt)
   const nodes = new Set(history.starts.map(({ node }) => node))

@@ -1,7 +1,9 @@
 /**
- * The instants of a schedule if hosts disagree about its zone. Each owner computes the next instant from the one before, by
- * its own data. So an instant that is in all calendars is never skipped, and no run has an instant that is in none. Of the
- * others any may come, and if each calendar has one between two common instants, at least one does.
+ * The expected occurrences of a schedule when hosts have different time zone data. Each owner computes the next
+ * occurrence with its own data, so each data version yields one calendar.
+ *
+ * An occurrence that is in all calendars must run, and one that is in none must not. The others are optional. However,
+ * if every calendar has an occurrence between two shared ones, at least one of those must run.
  */
 
 import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
@@ -11,9 +13,9 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { latestWall } from './by-hand.ts'
 
 export class Calendars {
-  /** By today's data. */
+  /** The occurrences according to current time zone data. */
   readonly instants: readonly number[]
-  /** By the older data that some hosts had until their update, and by today's since. */
+  /** The calendars of hosts that used outdated time zone data until they were updated. */
   readonly #others: readonly ReadonlySet<number>[]
   readonly #shared: readonly number[]
 
@@ -24,9 +26,9 @@ export class Calendars {
     this.#others = rules.map(({ rule, to }) => {
       const old = instantsOf(schedule, after, upTo, offsetsBefore(rule))
       const ends = to + tasks.wallOffset + skewMs
-      // The last instant computed by the old rule is stored, and comes after its end.
+      // The next occurrence computed with the old data is stored, so it still runs after the update.
       const last = old.find(at => at >= ends) ?? Number.POSITIVE_INFINITY
-      // A node that is late computes instants from before it had these data, too.
+      // A node that catches up also applies the old data to occurrences from before the fault began.
       return new Set([...old.filter(at => at <= last), ...this.instants.filter(at => at > last)])
     })
     this.#shared = this.instants.filter(at => this.isShared(at))
@@ -47,8 +49,8 @@ export class Calendars {
   }
 
   /**
-   * The common instants around this one, if each calendar has one of its own in between: one of those has to come. Undefined
-   * if none has to, or the next common one is out of sight.
+   * Returns the shared occurrences before and after `instant`, if some run must happen between them. Returns undefined
+   * otherwise, or if either is outside the computed interval.
    */
   around(instant: number): readonly [number, number] | undefined {
     const before = this.#shared.findLast(at => at < instant)

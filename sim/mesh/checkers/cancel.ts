@@ -1,11 +1,12 @@
 /**
- * Nothing starts after an acknowledged cancel, and nothing that is due after an acknowledged pause.
+ * Checks that no run starts after an acknowledged cancellation, and that no run starts if it became due after an
+ * acknowledged pause.
  *
- * If the answer was firm, all stores of the range's lists have the change: only a node that was cut off may still start the
- * task, as a stand-in with an old copy. If it was not firm, a node that takes over may have found too few others that knew
- * of it: that needs a reason in the faults, and a crash alone is none.
+ * A `firm` response means that all replicas have the change. Only a partitioned temporary owner with stale data may
+ * then start the task. Without `firm`, a new owner may have missed the change. A fault must explain that, and a crash
+ * alone does not.
  *
- * No fault excuses a strict task. A retry of an earlier call that was executed excuses no task.
+ * Strict tasks have no exemptions. The retry of an already executed call is never an exemption.
  */
 
 import { UNDER_WAY_MS } from '../../checkers/story.ts'
@@ -15,7 +16,10 @@ import { type MeshChecker, seconds } from './checker.ts'
 import { guaranteeOf, told } from './task-story.ts'
 import { mostDown, ranWithin, reasonToRepeat, SEVERAL, wasBusy, wasDeaf, wereSeveralDown } from './trouble.ts'
 
-/** Where no other store has to confirm it, a cancel is answered while the run is on its way to another node; the abort is right behind. */
+/**
+ * With one replica, a cancellation can be acknowledged while the run is in transit to another node. The abort follows
+ * it.
+ */
 const WAY_MS = 300
 
 export const cancel: MeshChecker = {
@@ -42,7 +46,7 @@ function checkStarts(
   fail: (text: string) => void,
 ): void {
   const from = (op.ackAt as number) + UNDER_WAY_MS + wayMs
-  // A later call may start it again.
+  // A later call may legitimately reactivate the task.
   const later = story.ops.slice(place + 1).find(({ method }) => method !== 'pause')
   const to = Math.min(later?.sentAt ?? Number.POSITIVE_INFINITY, repeatedAt(story, op))
   const isFirm = op.answer?.firm === true
@@ -52,7 +56,7 @@ function checkStarts(
     if (startedAt <= from || startedAt >= to) continue
     // A pause does not affect runs that were due before it.
     if (op.method === 'pause' && (history.tasks?.atOf(instant) ?? 0) <= from) continue
-    // It had been handed out, and the abort followed: on a busy machine both are late.
+    // The attempt was dispatched earlier and then aborted. An overloaded machine delays both messages.
     if (attempt.abortReason === 'cancelled' && wasBusy(history, client, op.sentAt, startedAt)) continue
     const reason =
       guaranteeOf(story) !== 'at-least-once'
@@ -77,7 +81,9 @@ function checkStarts(
   }
 }
 
-/** It is or was cut off, and since its return most others were down. */
+/**
+ * Whether the node is unreachable, or was unreachable at the acknowledgement and several nodes have been down since.
+ */
 function hasNotHeard(history: MeshHistory, node: number, ackAt: number, at: number): boolean {
   if (wasDeaf(history, node, at)) return true
   return wasDeaf(history, node, ackAt) && mostDown(history, ackAt, at) >= SEVERAL
@@ -101,8 +107,8 @@ function repeatedAt(story: MeshStory, op: MeshOp): number {
 const CARRIED_OUT = ['created', 'replaced', 'exists', 'done']
 
 /**
- * It changed the state that all nodes knew: a concurrent change by a second owner may win over it. So may one of a node that
- * was unsure before, as most others were down, and that is down now with its change.
+ * Whether no concurrent change can override `op`. Such a change can come from a second owner, or from a node that
+ * accepted a call without a quorum and is now down.
  */
 function settledBefore(history: MeshHistory, story: MeshStory, op: MeshOp): boolean {
   const first = story.ops[0] as MeshOp

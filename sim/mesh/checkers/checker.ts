@@ -1,4 +1,4 @@
-/** A checker judges a mesh by its history alone. */
+/** A checker verifies one invariant of a mesh simulation, using only its recorded history and plan. */
 
 import type { FailureKind } from '../../failures.ts'
 import type { MeshHistory } from '../history.ts'

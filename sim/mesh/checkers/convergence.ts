@@ -1,9 +1,9 @@
 /**
- * Once all faults are healed and the views are at rest, each range has exactly one owner, and all listed stores have equal
- * records, within a bound; in a rush also while users go on. This holds until the end, and by then no other store has any of
- * the records: a store keeps them until all listed ones have them.
+ * Checks that ranges converge in bounded time after the faults end and the views settle. Each range must have exactly
+ * one owner, and all its replicas must have equal records. In rush mixes, this must happen while calls continue. By the
+ * end, former replicas must have deleted their records.
  *
- * Exceptions: the record of a task may differ until it runs while it waits for a permit, or for its turn after the death of a process.
+ * Exception: a task's record may differ while its run waits for a permit or is quarantined after a crash.
  */
 
 import type { Inspection } from '../tasks/task-history.ts'
@@ -15,7 +15,7 @@ export const convergence: MeshChecker = {
     if (tasks === undefined || tasks.inspections.length === 0) return
     for (const [, why] of tasks.behind)
       fail(`not within the bound of one view, while users went on: ${why}`, 'liveness')
-    // Recurring tasks go on: a change may be under way between two stores at the last look.
+    // Recurring tasks keep running, so a change may be in flight during the final inspection.
     const inTheEnd = unconverged(tasks.inspections, true)
     const apartLater = unconverged(tasks.inspections, false, tasks.flow?.waiting)
     for (const [range, why] of tasks.apart) {
@@ -32,8 +32,8 @@ export const convergence: MeshChecker = {
 const NONE: ReadonlySet<string> = new Set()
 
 /**
- * The ranges that have not converged, with the reasons. `isEnd`: records may differ, but stores that are not listed may have
- * none. `waiting`: tasks whose records may differ.
+ * Returns the ranges that have not converged, each with a reason. With `isEnd`, it checks that non-replicas have no
+ * records instead of comparing the replicas. The records of tasks in `waiting` may differ.
  */
 export function unconverged(
   inspections: readonly Inspection[],

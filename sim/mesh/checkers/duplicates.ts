@@ -1,6 +1,7 @@
 /**
- * A run starts again after a failed attempt. After a completion, or while an attempt is under way, a start needs a reason in
- * the faults of the nodes that had the run (repetition.ts). Those are counted.
+ * Checks for duplicate execution. A run may start again after a failed attempt. A start after a completion, or during
+ * another attempt, must be explained by a fault of the nodes involved (repetition.ts). Explained duplicates are
+ * counted.
  */
 
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
@@ -12,7 +13,7 @@ import { reasonForBoth } from './repetition.ts'
 import { hasCompleted, timeoutAt, told } from './task-story.ts'
 import { busyMs } from './trouble.ts'
 
-/** For the rounding of timers and starts. */
+/** Tolerance for the rounding of timers and start times. */
 const EARLY_MS = 2
 
 export const duplicates: MeshChecker = {
@@ -22,7 +23,7 @@ export const duplicates: MeshChecker = {
       for (const attempts of runsOf(story).values()) {
         history.count('runs')
         for (const [at, attempt] of attempts.entries()) {
-          // At the end all nodes stop, one after the other.
+          // Ignore attempts caused by the final shutdown.
           if (attempt.startedAt > history.endedAt) continue
           const earlier = attempts.slice(0, at)
           const before = rivalOf(history, earlier, attempt)
@@ -33,7 +34,10 @@ export const duplicates: MeshChecker = {
   },
 }
 
-/** The attempt that forbids this one: a completed one, or the latest that is running. */
+/**
+ * Returns the earlier attempt that makes this one a duplicate: a completed attempt, or else the latest that had not
+ * failed.
+ */
 function rivalOf(
   history: MeshHistory,
   before: readonly Attempt[],
@@ -49,7 +53,10 @@ function rivalOf(
   )
 }
 
-/** Its timeout was over by then: it counts as failed, whatever its handler did after that, or just before on a busy machine. */
+/**
+ * Whether the attempt had timed out by `at`. It then counts as failed, even if its outcome was in transit or came
+ * later.
+ */
 function hasTimedOut(history: MeshHistory, attempt: Attempt, at: number): boolean {
   const { client, endedAt } = attempt
   const overAt = timeoutAt(attempt)

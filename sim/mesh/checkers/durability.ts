@@ -1,6 +1,6 @@
 /**
- * Acknowledged work is not lost: each task whose instant has come was run, and so was each trigger and each follow-up of a
- * completed run; future tasks are in all stores that should have them. Runs may be late, but not missing.
+ * Checks that acknowledged work is never lost. Every due task, every trigger and every follow-up of a completed run
+ * must have run, however late. Future tasks must be on all their replicas.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -31,10 +31,10 @@ import {
 import { MOVED_MS, SETTLE_MS } from './timeliness.ts'
 import { ranWithin, wasBusy, wasCut, wasShaken, wasTroubled } from './trouble.ts'
 
-/** Tasks that are due later than this before the end need not have ended: attempts fail, and wait for the next. */
+/** Tasks that become due within this time of the simulation's end may still be retrying. */
 export const TAIL_MS = 30_000
 
-/** The attempts of one run that may be lost with their workers in succession, without reaching a handler. */
+/** Maximum number of consecutive attempts that may be lost with their workers before they reach a handler. */
 const LOST_MAX = 2
 
 export const durability: MeshChecker = {
@@ -55,7 +55,7 @@ export const durability: MeshChecker = {
   },
 }
 
-/** A sentence about the lost part of a story. */
+/** Describes the task's lost work, or returns undefined if nothing was lost. */
 function lostOf(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   if (story.parent !== undefined) return lostFollowUp(history, tasks, story)
   if (story.loose) return lostOfMany(history, story)
@@ -97,7 +97,7 @@ function lostOneShot(
     return `${story.id} is to be tried again after ${seconds(triedAt)}, and ${whereIs(tasks, story.id)}`
   }
   const misfire = op.spec?.policy.misfire
-  // Resumed this long after its instant, it counts as missed as well.
+  // A task that is resumed after its misfire threshold also counts as missed.
   const isMissed = misfire !== undefined && due > tasks.atOf(instant) + misfire.afterMs
   if (misfire?.kind === 'skip' && (isMissed || wasTroubled(history, due - SETTLE_MS, due + misfire.afterMs)))
     return undefined
@@ -111,8 +111,8 @@ function lostOneShot(
 }
 
 /**
- * The run has ended, or its end was not seen. A lost attempt counts, also if its handler was never entered. Then the last
- * attempts are not in the history: as many as workers were lost. `runs()` must list such a run as failed.
+ * Whether the run has finished, possibly through attempts that no handler saw. Each lost worker may have used up one
+ * such attempt. The run history must then list the run as failed.
  */
 export function mayBeOver(history: MeshHistory, attempts: readonly Attempt[]): boolean {
   if (isOver(attempts)) return true
@@ -120,24 +120,24 @@ export function mayBeOver(history: MeshHistory, attempts: readonly Attempt[]): b
   const policy = last?.version?.spec?.policy
   if (last?.endedAt === undefined || policy === undefined) return false
   if (!history.tasks?.pastRuns?.some(({ id, state }) => id === last.runId && state === 'failed')) return false
-  // The next attempt may start when this one's time is over, though its handler may go on.
+  // The next attempt can start when this one times out, even if its handler is still running.
   const since = Math.min(last.endedAt, timeoutAt(last))
   const until = last.endedAt + TAIL_MS
   const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
-  // The worker that was lost with the last attempt took no other one with it.
+  // The loss that ended the last known attempt cannot also account for another attempt.
   const lost = losses.filter(({ at }) => at > since && at <= until).length
   return last.attempt + Math.min(lost, LOST_MAX) + (wasCut(history, since, until) ? 1 : 0) >= policy.retry.max
 }
 
-/** The retry delay counts by the clock of the node that had the last attempt: if that was set back, the run waits. */
+/**
+ * Returns the time from which the retry delay counts. It uses the worker's wall clock, so a fast clock postpones the
+ * retry.
+ */
 function triedUntil(tasks: TaskHistory, attempts: MeshStory['attempts']): number {
   return Math.max(...attempts.map(({ endedWall }) => tasks.atOf(endedWall ?? 0)))
 }
 
-/**
- * By the clock of a node that ran it, it was too late, and its policy skips late runs: it ended as missed. If it is paused,
- * that node did not know so.
- */
+/** Whether a node may have skipped the run as a misfire, because its clock was fast or it had not received a pause. */
 function wasPassedOver(history: MeshHistory, tasks: TaskHistory, holding: Holding, instant: number): boolean {
   const { op, isPaused, isPauseFirm } = holding
   const misfire = op.spec?.policy.misfire
@@ -151,7 +151,7 @@ function wasPassedOver(history: MeshHistory, tasks: TaskHistory, holding: Holdin
   })
 }
 
-/** An acknowledged trigger without a run, of a task that was not changed later. */
+/** Reports an acknowledged trigger that never ran, unless the task was later replaced or cancelled. */
 function lostTrigger(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const runs = runsOf(story)
   for (const [at, op] of story.ops.entries()) {
@@ -167,7 +167,7 @@ function lostTrigger(history: MeshHistory, tasks: TaskHistory, story: MeshStory)
   return undefined
 }
 
-/** Several callers asked for it, and at least one was told that it was created now. */
+/** Reports a task with a deduplication key that was acknowledged as created and never ran. */
 function lostOfMany(history: MeshHistory, story: MeshStory): string | undefined {
   const made = story.ops.find(
     ({ outcome, ackAt, spec }) =>
@@ -182,7 +182,10 @@ function lostOfMany(history: MeshHistory, story: MeshStory): string | undefined 
   return `${story.id} was made at ${seconds(made.ackAt)}, and was never carried out`
 }
 
-/** A completion includes its follow-ups; if it was lost with its node, the run was repeated. */
+/**
+ * Reports a follow-up that never ran. Follow-ups are stored with the parent's completion, and a parent whose completion
+ * is lost runs again.
+ */
 function lostFollowUp(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const makers = story.parent?.attempts ?? []
   if (story.attempts.length > 0 && !makers.some(hasCompleted))
@@ -202,7 +205,7 @@ function lostFollowUp(history: MeshHistory, tasks: TaskHistory, story: MeshStory
     return undefined
   const isSuperseded = ofRun.some(({ startedAt }) => startedAt > last.startedAt)
   if (!isCommitted(tasks, last) && (isSuperseded || mayNotCount(history, tasks, last))) return undefined
-  // Its instant is by the clock of the run's node, which may have been wrong.
+  // The due time came from the clock of the parent's node, which may have been wrong.
   const schedule = story.parent?.spec.schedule
   const instant = schedule?.kind === 'at' ? tasks.atOf(schedule.at) : 0
   const due = Math.max(last.endedAt as number, instant)
@@ -224,17 +227,17 @@ function isCommitted({ accepted, pastRuns = [] }: TaskHistory, { story, runId }:
 
 /** The handler returned, but the mesh may never have recorded the completion. */
 function mayNotCount(history: MeshHistory, tasks: TaskHistory, last: Attempt): boolean {
-  // A run whose task was cancelled or replaced meanwhile has ended by that, whatever its handler reports later.
+  // Cancelling or replacing the task ends its run, whatever the handler reports afterwards.
   const isChanged = (last.story as MeshStory).ops.some(
     ({ method, sentAt, ackAt, answers }) =>
       (method === 'cancel' || method === 'schedule') &&
-      // The end of a run reaches the owner over the network, if the worker is another node's.
+      // The outcome takes longer to reach the owner if the worker is on another node.
       sentAt <=
         (last.endedAt as number) + (answers.at(-1)?.node === last.client ? UNDER_WAY_MS : HANDED_MS) &&
       (ackAt ?? history.endedAt) >= last.startedAt,
   )
   if (isChanged || last.abortReason !== undefined) return true
-  // A strict run has one end. A completion that was not committed loses to that end.
+  // A strict run has one outcome. If another outcome was reported, this completion was not committed.
   if (guaranteeOf(last.story as MeshStory) !== 'at-least-once')
     return (
       tasks.accepted.some(({ runId }) => runId === last.runId) ||
@@ -270,14 +273,14 @@ function wasWithdrawn({ story, version }: Attempt): boolean {
   )
 }
 
-/** No call was told of it, and of several late runs not each is started. */
+/** Whether the misfire policy may skip a repeat of the run. It may not if the run's ID was returned to a caller. */
 function mayBePassedOver({ story, runId, version }: Attempt): boolean {
   if (story.ops.some(({ answer }) => answer?.run === runId)) return false
   const { misfire } = version?.spec?.policy ?? {}
   return misfire?.kind === 'skip' || (misfire?.kind === 'once' && version?.spec?.schedule.kind !== 'at')
 }
 
-/** Each store that is listed for the range has it; true if the engines do not report that. */
+/** Whether every replica of the task's range has its record. Also true if no replica was inspected. */
 function isEverywhere({ inspections }: TaskHistory, id: string): boolean {
   const holder = inspections.find(({ records }) => records.has(id))
   if (holder === undefined) return inspections.length === 0

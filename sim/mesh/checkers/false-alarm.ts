@@ -1,6 +1,7 @@
 /**
- * No healthy member is held for away or gone: not under loss, not with one-way links, not while links flip (truth.ts says
- * which members are healthy). An alarm is excused only while a node that was cut off from a majority may have spread it.
+ * Checks that no healthy member (see truth.ts) is declared away or gone, even with packet loss, one-way links or
+ * flapping links. An alarm is exempt only if truth.ts finds a cause, such as a node without a majority that may have
+ * gossiped it.
  */
 
 import { type MeshChecker, seconds } from './checker.ts'

@@ -1,9 +1,10 @@
 /**
- * What docs/guides/{priorities,rate-limiting}.md promise, by what handlers saw. A task in order begins once those before it have completed; no more runs of a
- * limited handler go on at a time, or begin within any stretch of a period, than its limits say; and each task is carried out.
+ * Checks the guarantees in docs/guides/{priorities,rate-limiting}.md. An ordered task starts only after its
+ * predecessors have completed. No concurrency or rate limit is exceeded. Every task eventually runs.
  *
- * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the runs that a node
- * had in flight when that node died or became unreachable. Each side of a partitioned mesh of two has the whole limit.
+ * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the
+ * runs that a node had in flight when that node died or became unreachable. Each side of a partitioned two-node mesh
+ * has the whole limit.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'

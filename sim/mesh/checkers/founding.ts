@@ -1,4 +1,7 @@
-/** There is one mesh, never two, whatever the order of starts and partitions; and a store that belongs to it stays in it. */
+/**
+ * Checks that at most one mesh is bootstrapped, whatever the order of starts and partitions, and that all nodes keep
+ * its ID.
+ */
 
 import { type MeshChecker, seconds } from './checker.ts'
 

@@ -1,28 +1,28 @@
 /**
- * Whether an engine's memory grows from hour to hour. At the end of each hour users have nothing open, so its entries are
- * leftovers, or kept on purpose. A map that is never cleaned does not shrink from one hour to the next.
+ * Detects memory leaks by comparing the sizes of an engine's collections from hour to hour. No work is pending when the
+ * sizes are sampled, so every entry is either leaked or deliberately retained.
  */
 
 import type { Hour } from '../tasks/task-history.ts'
 
-/** With fewer hours of one process growth may be chance. */
+/** Minimum number of hourly samples of one process that can distinguish a leak from noise. */
 export const HOURS_MIN = 5
-/** A total growth up to this may be chance, too. */
+/** Total growth up to this many entries is treated as noise. */
 const GROWTH_MAX = 10
 
-/** Collections that may grow throughout a run, with the reasons. */
+/** Collections that are allowed to grow throughout a simulation. */
 const KEPT: readonly RegExp[] = [
-  // Ended runs and answered requests, by count and age.
+  // Recent results and the request log are bounded by count and age.
   /^(History|MeshRequests|RequestSpans)\b/,
-  // Each start of a store that wrote to a range stays in its context (docs/internals/replication.md).
+  // A range's version vector retains every process that has written to it (docs/internals/replication.md).
   /^(Actors|Context|OwnChanges)\b/,
-  // The latest starts of all stores, 1000 at most, and of one store, 16.
+  // Recent process starts are bounded at 1000 in total and 16 per member.
   /^Starts\.#past$|\bhello\.starts$/,
-  // Former stores of a range, for two days after they no longer have to be asked.
+  // Former replica lists are retained for two days after they are retired.
   /^FormerLists\b/,
 ]
 
-/** A sentence about each collection that grows. */
+/** Returns a message for each collection that appears to leak. */
 export function hourlyGrowth(hours: readonly Hour[]): string[] {
   return [...longLives(hours)].flatMap(([life, own]) => {
     const names = new Set(own.flatMap(({ collections }) => [...collections.keys()]))
@@ -36,13 +36,13 @@ export function hourlyGrowth(hours: readonly Hour[]): string[] {
   })
 }
 
-/** The processes that lived for enough hours, by name. */
+/** Groups the samples by process, omitting processes with too few samples. */
 export function longLives(hours: readonly Hour[]): Map<string, Hour[]> {
   const lives = Map.groupBy(hours, ({ node, boot }) => `n${node} in its life ${boot}`)
   return new Map([...lives].filter(([, own]) => own.length >= HOURS_MIN))
 }
 
-/** It never fell, rose in most hours, and has not settled. */
+/** Whether the size never fell, rose in most hours, and was still rising near the end. */
 function grows(counts: readonly number[]): boolean {
   const [first, last] = [counts[0] as number, counts.at(-1) as number]
   const rises = counts.slice(1).map((count, i) => count - (counts[i] as number))

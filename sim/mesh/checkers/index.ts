@@ -1,4 +1,4 @@
-/** All checkers of a mesh, the most telling ones first. */
+/** All checkers of the mesh simulation. Those with the most informative failures come first. */
 
 import { backfill, freeze, skip, when } from '../timing/timing-checkers.ts'
 import { AUDIT_CHECKERS } from './audit.ts'
@@ -24,7 +24,7 @@ import { strict } from './strict.ts'
 import { timeliness } from './timeliness.ts'
 import { viewIds } from './view-ids.ts'
 
-/** The checkers of tasks as users see them. */
+/** The checkers of user-visible task behaviour. */
 export const TASK_CHECKERS: readonly MeshChecker[] = [
   strict,
   keys,
@@ -47,7 +47,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   limits,
 ]
 
-/** `windowMs`: how long a member must have been healthy for an alarm about it to be false. */
+/** Returns all checkers. An alarm about a member is false if the member has been healthy for `windowMs`. */
 export function meshCheckers(windowMs: number): MeshChecker[] {
   const ofMembership = [founding, boots, viewIds, falseAlarm(windowMs), oneView, quiet]
   return [...ofMembership, ...TASK_CHECKERS]

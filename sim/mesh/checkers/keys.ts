@@ -1,4 +1,7 @@
-/** The key of a strict task admits no second run while its task is alive, or until `keyTtl` after the task's end. */
+/**
+ * Checks that a strict task's deduplication key prevents a second run while the task exists, and for `keyTtl`
+ * afterwards.
+ */
 
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'

@@ -1,20 +1,23 @@
 /**
- * Nothing is left over, and nothing grows: a node at rest has no more timers, connections and waiting runs than it needs, it
- * takes work, and half a minute later it has no more of them. In runs of hours its memory does not grow from hour to hour.
+ * Checks for resource leaks. An idle node must be ready, and its timers, connections and queued runs must be bounded.
+ * Its timer count must be stable over half a minute. In multi-hour simulations, its collections must not keep growing.
  */
 
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { hourlyGrowth } from './hourly-growth.ts'
 
-/** For meshes of any size: a node at rest has some five. */
+/** An idle node has about five timers, whatever the size of the mesh. */
 const TIMERS_MAX = 25
-/** A growth within half a minute up to this is chance; a leak of one in three seconds exceeds it. */
+/** Allowed growth of the timer count over half a minute. Leaking one timer every three seconds exceeds it. */
 const GROWTH_MAX = 10
 const RUNNING_MAX = 100
-/** After a crash those that were running wait for their turn, and up to 100 that may have begun; for a minute at most (src/engine/runs/recovery.ts). */
+/**
+ * After a crash, the interrupted runs and up to 100 possibly started runs stay queued for up to a minute
+ * (src/engine/runs/recovery.ts).
+ */
 const QUEUED_MAX = RUNNING_MAX + 100
-/** A store without space checks once a second whether there is any. */
+/** Time that a node may take to notice free disk space. It polls once per second. */
 const SPACE_MS = 1500
 
 export const limits: MeshChecker = {
@@ -43,7 +46,7 @@ export const limits: MeshChecker = {
   },
 }
 
-/** Its disk was full until a moment ago. */
+/** Whether the node's disk was full too recently for the node to have recovered. */
 function wasFull({ strikes }: MeshHistory, node: number, at: number): boolean {
   return strikes.some(
     ({ fault, nodes, to }) => fault === 'disk-full' && nodes.includes(node) && to > at - SPACE_MS,
@@ -52,7 +55,7 @@ function wasFull({ strikes }: MeshHistory, node: number, at: number): boolean {
 
 type Gauges = NonNullable<MeshHistory['tasks']>['gauges']
 
-/** The first and the last gauge of each node. */
+/** Returns the first and last resource sample of each node. */
 function ends(history: MeshHistory): Map<number, readonly [Gauges[number], Gauges[number]]> {
   const found = new Map<number, readonly [Gauges[number], Gauges[number]]>()
   for (const gauge of history.tasks?.gauges ?? [])

@@ -1,12 +1,12 @@
 /**
- * Once all faults are healed, all running nodes come to one view within a bound, it is the right one (they are live in it,
- * and no others are), and then it stays the same.
+ * Checks that all running nodes agree on one membership view in bounded time after the faults end. Exactly the running
+ * nodes must be live in that view, and the view must then stay stable.
  */
 
 import type { MemberState, MemberView } from '../../../src/protocols/membership/view.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 
-/** All have heard of a restart by then. */
+/** Time within which all nodes learn of a restart. */
 const SETTLED_MS = 5000
 
 export const oneView: MeshChecker = {
@@ -16,7 +16,7 @@ export const oneView: MeshChecker = {
       if (!plan.isCrowded) fail(`no one view after healing:\n${history.disagreement}`, 'liveness')
       return
     }
-    // Who was told to stop before the healing lets its handlers end first, and starts again after it.
+    // A graceful restart waits for its handlers, so it can finish after the fault phase has ended.
     const restarts = history.ends.filter(({ isOrderly, at }) => isOrderly === true && at < history.endedAt)
     const restsAt = Math.max(history.restsAt, ...restarts.map(({ at }) => at + SETTLED_MS))
     const latest = new Map<number, MemberView>()

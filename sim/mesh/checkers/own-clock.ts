@@ -5,7 +5,10 @@
 
 import type { MeshHistory } from '../history.ts'
 
-/** When the true time reaches the latest time that such a clock has shown. -Infinity if no such clock was fast. */
+/**
+ * Returns when true time catches up with the highest reading of a fast clock in such a mesh, or -Infinity if no clock
+ * was fast.
+ */
 export function clockCaughtUpAt({ tasks, starts, endedAt }: MeshHistory): number {
   const times = tasks?.skews.flatMap(({ at, ms }, i) => {
     const nodes = new Set(starts.filter(start => start.at <= at).map(({ node }) => node))

@@ -1,6 +1,6 @@
 /**
- * The list of past runs says what handlers did: each run that completed is in it, and none that no handler completed; it is in the order
- * of the ends, and names no end twice. A run is explained as that what it came to.
+ * Checks the run history against what handlers did. It must list every completed run, and no completion that did not
+ * happen. It must be sorted by end time and have no duplicates. `explain()` must agree with it.
  */
 
 import { runsOf } from '../../checkers/story.ts'
@@ -52,7 +52,7 @@ export const pastRuns: MeshChecker = {
         const why = tasks.explanations.get(run)
         if (why !== undefined) history.count('explained runs')
         const isTold = why?.verdict === 'ran' && why.reasons[0]?.code === 'completed'
-        // Recurring tasks go on: a run may have ended after the runs were listed.
+        // Recurring tasks keep running, so a run may have finished after the history was read.
         const isWrong = isTold ? !attempts.some(mayHaveCompleted) : states?.has('completed') === true
         if (why !== undefined && isWrong)
           fail(`${run} is explained as ${why.verdict}, ${why.reasons[0]?.text}\n${told(history, story)}`)
@@ -70,25 +70,25 @@ export const pastRuns: MeshChecker = {
 }
 
 /**
- * The id that a handler was told if the owner did not know yet that the id of the task had been used before. Once it does, the run has the
- * other id.
+ * Removes the generation from a run ID. A handler receives this form if the owner did not yet know that the task ID had
+ * been used before.
  */
 function ofFirstLife(run: string): string {
   return run.replace(/~\d+@/, '@')
 }
 
-/** It ended while its process died, or the engine was away. */
+/** Whether the attempt completed, or ended during a crash or disconnect. */
 function mayHaveCompleted({ end }: Attempt): boolean {
   return end === 'completed' || end === 'killed' || end === 'orphaned'
 }
 
-/** Its end reached the task's owner, and stayed with the mesh. */
+/** Whether the attempt's outcome must have reached the owner and been replicated. */
 function isKnown(history: MeshHistory, attempt: Attempt): boolean {
   const { client, endedAt = 0, abortReason } = attempt
   const until = keptBy(history, endedAt)
   if (abortReason !== undefined || until > history.endedAt) return false
   const died = history.ends.some(({ node, at }) => node === client && at >= attempt.startedAt && at <= until)
-  // A run whose task was cancelled or replaced meanwhile has ended by that.
+  // Cancelling or replacing the task may have ended the run first.
   const changes = (attempt.story as MeshStory).ops.filter(({ method }) => method !== 'trigger')
   return !died && !wentWithItsDisk(history, attempt) && changes.length <= 1
 }

@@ -1,4 +1,4 @@
-/** After an orderly stop no timer is left. */
+/** Checks that a graceful shutdown leaves no active timers. */
 
 import type { MeshChecker } from './checker.ts'
 

@@ -1,7 +1,7 @@
 /**
- * Recurring tasks ran when a brute-force calendar says (checkers/calendar.ts, without any code of src). No run has an
- * instant that none of its schedules has. Of the final schedule no instant is missed in a calm mesh; if all missed ones are
- * to be caught up, none is missed under faults either.
+ * Checks recurring tasks against the reference calendar (checkers/calendar.ts). Every scheduled run must be an
+ * occurrence of one of its task's schedules. No occurrence of the final schedule may be missing in a fault-free period.
+ * With `misfire: 'all'`, none may be missing under faults either.
  */
 
 import { parseRunId } from '../../../src/model/task/ids.ts'
@@ -20,7 +20,7 @@ import { guaranteeOf, type Holding, holdingOf, setAsideRuns, told, unknownRunsOf
 import { LATE_MS_MAX, MOVED_MS, SETTLE_MS } from './timeliness.ts'
 import { wasTroubled } from './trouble.ts'
 
-/** No range is without an owner for longer: so many instants may have to be caught up at once. */
+/** Longest time for which a range can have no owner. It bounds the number of occurrences to catch up. */
 const AWAY_MS_MAX = 300_000
 
 export const recurrence: MeshChecker = {
@@ -37,7 +37,7 @@ export const recurrence: MeshChecker = {
   },
 }
 
-/** A scheduled run at an instant that is in no calendar. */
+/** Reports a scheduled run whose time is not an occurrence in any calendar. */
 function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const specs = story.ops.flatMap(op => (op.spec === undefined ? [] : [{ ...op.spec, op }]))
   if (!specs.some(({ schedule }) => schedule.kind !== 'at')) return undefined
@@ -48,13 +48,13 @@ function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): s
       known.add(schedule.at)
       continue
     }
-    // A replacing schedule begins at the current time by either clock: the caller's or the owner's.
+    // A replacement schedule starts at the current time on either the caller's or the owner's clock.
     const { outcome, sentAt, ackAt = history.endedAt } = op
     const actedAtWall = outcome === 'created' ? madeAtWall : tasks.lowestWall(sentAt, ackAt)
     const since = Math.min(madeAtWall, actedAtWall)
     for (const instant of new Calendars(tasks, schedule, since, upTo).all) known.add(instant)
   }
-  // A replacing schedule moves its instants to avoid existing ones.
+  // A replacement schedule shifts an occurrence that would collide with an existing run.
   const moved = specs.length > 1 ? MOVED_MS : 0
   for (const [runId, [first]] of runsOf(story)) {
     const { instant } = first as Attempt
@@ -67,16 +67,16 @@ function invented(history: MeshHistory, tasks: TaskHistory, story: MeshStory): s
   return undefined
 }
 
-/** An instant of the final schedule without a run. */
+/** Reports an occurrence of the final schedule that never ran. */
 function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const holding = recurringOf(history, story)
   if (holding === undefined) return undefined
   const { op, ackAt, resumedAt, isPaused, schedule } = holding
   if (isPaused) return undefined
   const until = history.endedAt - TAIL_MS
-  // With `max`, the runs that count depend on how many were skipped under faults.
+  // With `max`, the expected occurrences depend on how many were skipped during faults.
   if (schedule.max !== undefined && wasTroubled(history, op.sentAt - SETTLE_MS, until)) return undefined
-  // Runs under an earlier definition count as well.
+  // Runs of an earlier definition also count towards `max`.
   if (schedule.max !== undefined && story.ops.find(({ method }) => method === 'schedule') !== op)
     return undefined
   const from = Math.max(ackAt, resumedAt ?? 0) + 1000
@@ -89,9 +89,9 @@ function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
   const ran = new Set<number>()
   for (const attempts of runsOf(story).values())
     if (mayBeOver(history, attempts)) ran.add((attempts[0] as Attempt).instant)
-  // Of an at-most-once run that was claimed nobody may know.
+  // An at-most-once run that was claimed and ended as `unknown` counts as executed.
   for (const { instant } of unknownRunsOf(tasks, story).flatMap(id => parseRunId(id) ?? [])) ran.add(instant)
-  // A clock that was set forward has as many more to catch up.
+  // A clock that jumps forwards adds to the period that must be caught up.
   const awayMs = AWAY_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
   // A poison run pauses its task. Occurrences that were still open then may wait too.
   const poison = setAsideRuns(history).filter(({ task }) => task === story.id)
@@ -116,7 +116,7 @@ function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
   return undefined
 }
 
-/** The time until `count` more instants, also beyond the end of the list. */
+/** Returns the time covered by `count` occurrences from index `at`, extrapolating beyond the end of the list. */
 function spanOf(all: readonly number[], at: number, count: number): number {
   const [first = 0, next] = [all[at], all[at + count]]
   if (next !== undefined) return next - first
@@ -125,8 +125,8 @@ function spanOf(all: readonly number[], at: number, count: number): number {
 }
 
 /**
- * The latest instant that ran or may have been skipped by the previous definition: the new one begins after it. It may lie
- * ahead if a clock was fast and is right again.
+ * Returns the latest time that the previous definition had processed. The new definition starts after it. The time can
+ * be in the future if a fast clock was corrected.
  */
 function reachedBefore(
   history: MeshHistory,
@@ -146,7 +146,7 @@ function reachedBefore(
   return Math.max(...shown, ...before.map(({ instant }) => instant))
 }
 
-/** Hosts disagree on whether it is an instant, and none of the alternatives ran either. */
+/** For an occurrence on which the hosts' time zone data disagree, whether no alternative ran although one had to. */
 function isOneMissing(
   history: MeshHistory,
   tasks: TaskHistory,
@@ -165,8 +165,8 @@ function isOneMissing(
 }
 
 /**
- * A clock that was set forward skipped it, as it counted as late: it stays skipped when the clock is right again. An owner
- * that starts with such a clock does the same.
+ * Whether a fast clock may have skipped the occurrence as a misfire, either when it jumped or when its node acquired a
+ * range. The occurrence stays skipped after the clock is corrected.
  */
 function wasOverleapt(history: MeshHistory, tasks: TaskHistory, due: number, afterMs: number): boolean {
   return tasks.skews.some(({ at, node, ms }, i) => {
@@ -177,7 +177,9 @@ function wasOverleapt(history: MeshHistory, tasks: TaskHistory, due: number, aft
   })
 }
 
-/** More runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition. */
+/**
+ * Reports more runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition.
+ */
 function tooMany(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const holding = recurringOf(history, story)
   if (holding === undefined || holding.schedule.max === undefined) return undefined

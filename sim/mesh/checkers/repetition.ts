@@ -1,27 +1,25 @@
 /**
- * The reasons for a second start of a run. The promise: at-least-once runs twice only around a crash or a partition. So the
- * checker looks at the faults of two nodes: that of the other attempt, and the one that starts the run again. (A node
- * without a worker of its own sends its runs to those of others: it counts as the place of either attempt. The nodes of
- * further attempts may have handed out this one, too.) In the span from the hand-out of the other attempt to the start of
- * this one:
+ * Finds the fault that explains a duplicate start. An at-least-once run may execute twice only around a crash or
+ * partition, so this module examines the nodes of both attempts. It also includes nodes without a worker, which forward
+ * their runs, and the nodes of the run's other attempts. These faults qualify between the dispatch of the first attempt
+ * and the start of the second:
  *
- * - **worker loss**: the session of the worker with the attempt closed before its end can have been stored;
- * - **orderly stop**: its node was stopped before the attempt had ended, with less grace than it took (more on a busy
- *   machine). Runs that completed in time, or before, must not run again;
- * - **crash**: its process died before the completion can have been on enough stores (10 s, and as long as others were cut
- *   off or stood still), also if the run was on its way to a worker; or that of the node that starts it again had died so;
- * - **partition**: one of the two was cut off, or its messages were lost, or its links were too slow for answers, then or up
- *   to 15 s before, as a node that was cut off has old knowledge until it has caught up;
- * - **pause**: the first stood still, likewise, or the second, with the run that was due before: a node that wakes up asks
- *   the others;
- * - **held for away**: one of the two ran, and was held for away or gone, then or up to 15 s before. For the mesh that is a
- *   partition; the checker of false alarms asks whether there was a reason for it;
- * - **out of reach**: one of the two had started less than 10 s before, and the other's machine was busy: a starting node
- *   waits 5 s for nodes that it can't connect with, as after a power cut they may never come;
- * - **several down**: two or more nodes were down, standing still or cut off at one time, so a node that takes over may not
- *   have found enough others that knew.
+ * - **worker loss**: the first worker disconnected before its outcome could be stored.
+ * - **orderly stop**: the first node shut down, and the attempt outlasted the grace period (allowing for an overloaded
+ *   machine). An attempt that completed in time must not be repeated.
+ * - **crash**: the first node died before the completion had to be replicated (10 s, extended by partitions and
+ *   pauses). This includes either node dying while the run was in transit to its worker.
+ * - **partition**: either node was partitioned, lost messages or had links that were too slow. This counts for another
+ *   15 s, because the node has stale data until it catches up.
+ * - **pause**: the first node was paused, with the same 15 s margin. A pause of the second node counts only if the run
+ *   was due before it, because a resumed node first queries its peers.
+ * - **held for away**: either node was declared away or gone while running, with the same margin. That is equivalent to
+ *   a partition. The false-alarm checker verifies that it had a cause.
+ * - **out of reach**: one node started less than 10 s earlier, and the other's machine was overloaded. A starting node
+ *   waits only 5 s for unreachable peers, because they may never return after a power failure.
+ * - **several down**: two or more nodes were unavailable at once, so a new owner may not have reached a quorum.
  *
- * There are no other reasons: no view change by joining, leaving, starting or stopping nodes, no slow disk, no busy machine.
+ * Nothing else qualifies. In particular, joins, departures, restarts, slow disks and overload alone do not.
  */
 
 import { UNDER_WAY_MS } from '../../checkers/story.ts'
@@ -30,16 +28,16 @@ import type { MeshHistory } from '../history.ts'
 import { hasCompleted } from './task-story.ts'
 import { busyMs, HEAL_MS, heardUntil, mostDown, SEVERAL, wasBusy, wasCutOff, wasTooFar } from './trouble.ts'
 
-/** This long after its end a completion is on enough stores, if these can be reached, ms. */
+/** Time within which a completion reaches a write quorum, if the replicas are reachable. */
 const KEPT_MS = 10_000
-/** An owner that is unsure for want of others has started at most this long ago, ms. */
+/** A node may act without reaching its peers for at most this long after it starts. */
 const STARTED_MS = 10_000
-/** The longest time in which a run that was offered to other nodes is on its way, ms. */
+/** Maximum transit time of a run that is forwarded to another node's worker. */
 export const HANDED_MS = 1000
 
 /**
- * The reason why `again` started although `before` had completed, or was under way; undefined if there is none. `others`:
- * further attempts of the run, up to then.
+ * Returns the fault that explains why `again` started although `before` had completed or was running, or undefined.
+ * `others` are the run's other earlier attempts.
  */
 export function reasonForBoth(
   history: MeshHistory,
@@ -58,7 +56,7 @@ export function reasonForBoth(
   if (history.tasks?.workerLosses.some(each => isHere(each) && each.at <= endedAt + UNDER_WAY_MS))
     return 'worker loss'
   if (wasStopped(history, before, places, endedAt, until)) return 'orderly stop'
-  // Runs that it had handed out a moment before reached the worker without it.
+  // A run that was dispatched just before a crash can still reach its worker.
   const isDead = ({ at, node }: { readonly at: number; readonly node: number }): boolean =>
     (places.includes(node) && at >= since - wayMs(history, before, node) && at <= keptAt) ||
     (node === again.client && at >= until - wayMs(history, again, node) && at <= until)
@@ -72,8 +70,8 @@ export function reasonForBoth(
 }
 
 /**
- * The reason why two of the nodes may have had the same run at once without knowing of each other; undefined if there is none. What one of
- * them had committed before is known to the next owner, unless too many stores were away.
+ * Returns the fault that may have let two of the nodes run the same task independently, or undefined. A single crash
+ * does not qualify, because the next owner receives all committed changes.
  */
 export function reasonForTwo(
   history: MeshHistory,
@@ -95,7 +93,7 @@ export function reasonForTwo(
   return mostDown(history, since, until) >= SEVERAL ? 'several down' : undefined
 }
 
-/** The nodes that owned the range at some time of the span. */
+/** Returns the nodes that owned the range at any time in the interval. */
 export function ownersOf(history: MeshHistory, range: number, since: number, until: number): number[] {
   const owners = new Set<number>()
   const nodes = new Set(history.acting.filter(each => each.range === range).map(({ node }) => node))
@@ -108,18 +106,18 @@ export function ownersOf(history: MeshHistory, range: number, since: number, unt
   return [...owners]
 }
 
-/** It was cut off, or its links were too slow. On a busy machine the reconnection takes longer, too. */
+/** Whether the node was partitioned or its links were too slow. An overloaded machine gets more time to reconnect. */
 function wasApart(history: MeshHistory, node: number, since: number, until: number): boolean {
   const cutSince = since - 2 * busyMs(history, node, since - HEAL_MS, since)
   return wasCutOff(history, node, cutSince, until) || wasTooFar(history, node, since, until)
 }
 
-/** From then on a completion is on enough stores. */
+/** Returns the time by which a completion must have reached a write quorum. */
 export function keptBy(history: MeshHistory, endedAt: number): number {
   return heardUntil(history, endedAt, endedAt + KEPT_MS)
 }
 
-/** Its node, and each node without a worker at the hand-out. */
+/** Returns the attempt's node, and every node that had no worker and so may have forwarded the attempt. */
 function placesOf(history: MeshHistory, { client, receivedAt }: Attempt): number[] {
   const without = history.strikes.filter(
     ({ fault, from, to }) => fault === 'worker-loss' && from <= receivedAt && to + HANDED_MS >= receivedAt,
@@ -127,12 +125,12 @@ function placesOf(history: MeshHistory, { client, receivedAt }: Attempt): number
   return [client, ...without.flatMap(({ nodes }) => nodes)]
 }
 
-/** The time in which the run may have been on its way from that node to its worker; more on a busy machine. */
+/** Returns the maximum transit time from `node` to the attempt's worker, including delays from overload. */
 function wayMs(history: MeshHistory, { client, receivedAt }: Attempt, node: number): number {
   return busyMs(history, client, receivedAt, receivedAt) + (node === client ? UNDER_WAY_MS : HANDED_MS)
 }
 
-/** Its node was stopping while it ran, and it had not ended when the grace was over. */
+/** Whether a graceful shutdown's grace period expired while the attempt was running. */
 function wasStopped(
   history: MeshHistory,
   before: Attempt,
@@ -149,8 +147,8 @@ function wasStopped(
 }
 
 /**
- * The node of the first attempt stood still; or that of the second, with the run that was due before. Others start runs that
- * are due meanwhile, and a node that wakes up asks them first.
+ * Whether the fault paused the first attempt's node, or paused the second attempt's node after the run was due. A run
+ * that becomes due during a pause does not qualify, because a resumed node first queries its peers.
  */
 function stoodStill(
   history: MeshHistory,
@@ -169,7 +167,7 @@ function isPauseOf({ fault, nodes }: MeshHistory['strikes'][number], node: numbe
   return fault === 'pause' && nodes.includes(node)
 }
 
-/** One of the nodes was held for away while its process ran, did not stand still, and was not stopping. */
+/** Whether the alarm declared one of the nodes unreachable although it was running, and neither paused nor stopping. */
 export function isMistaken(
   history: MeshHistory,
   { at, node, about }: MeshHistory['alarms'][number],
@@ -191,13 +189,13 @@ export function isMistaken(
         ({ store, boot, state }) => store === start.store && boot === start.boot && state === 'live',
       ),
   )
-  // If packets are lost the reconnection takes long.
+  // Measure from when the node was seen live again, because reconnecting is slow under packet loss.
   if (at < since - HEAL_MS && liveAgain !== undefined && liveAgain.at < since - HEAL_MS) return false
-  // It was about to stop, and may have announced that; if it was live again it had not.
+  // A stopping node may have announced its own departure, unless it was later seen live again.
   return liveAgain !== undefined || !history.stops.some(each => ofNode(each) && each.at >= start.at)
 }
 
-/** It had just started, and could connect with none of them in time. */
+/** Whether the node had just started, and may have timed out connecting to an overloaded peer. */
 function wasOutOfReach(history: MeshHistory, node: number, pair: readonly number[], until: number): boolean {
   const start = history.starts.findLast(each => each.node === node && each.at <= until)
   if (start === undefined || until - start.at > STARTED_MS) return false

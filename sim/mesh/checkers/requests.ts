@@ -1,7 +1,7 @@
 /**
- * Each request is answered in the end, and creates one task, however often and to whichever nodes it was sent: an id that
- * was created once has one life, a one-shot one run, and each trigger one more. Only an at-least-once request may be
- * executed twice, around a crash, a partition or a failover.
+ * Checks that every request eventually gets a response and takes effect once, however often and wherever it is sent. A
+ * task that was created once has one generation. A one-off task has one run, plus one per trigger. Only an
+ * at-least-once request may execute twice, around a crash, partition or failover.
  */
 
 import type { MeshHistory } from '../history.ts'
@@ -23,9 +23,8 @@ export const requests: MeshChecker = {
       const isStrict = guaranteeOf(story) !== 'at-least-once'
       const lives = new Set(story.attempts.map(({ life }) => life))
       if (lives.size > 1) {
-        // Carried out on both sides of a partition, or where too few nodes were left that knew of it; the one that created
-        // other tasks meanwhile gives it a later life. Both are its first, so their runs have the same keys, which is
-        // checked below.
+        // Two owners may have executed the request independently, and assigned different generation numbers. Both treat
+        // theirs as the first generation, so the run IDs must still be equal. That is checked below.
         const reason = isStrict ? undefined : made && reasonToForget(history, made)
         if (reason === undefined) {
           fail(`${story.id} was created once, and has lived ${lives.size} times\n${told(history, story)}`)
@@ -61,7 +60,7 @@ function reasonToForget(history: MeshHistory, op: MeshOp): string | undefined {
   return mostDown(history, sentAt, ackAt) >= SEVERAL ? 'several down' : undefined
 }
 
-/** A trigger went to more than one node, or to a process that has died: the next could not know. */
+/** Whether a trigger may have reached several nodes or a process that died, so that its retry was not recognized. */
 function wasRepeated(history: MeshHistory, story: MeshStory): boolean {
   return story.ops.some(
     op =>
@@ -70,7 +69,7 @@ function wasRepeated(history: MeshHistory, story: MeshStory): boolean {
   )
 }
 
-/** The node that got the call first has died before the answer, and not by an orderly stop. */
+/** Whether the first node that received the call crashed before the acknowledgement. */
 function hasDiedWith({ strikes, endedAt }: MeshHistory, { sends, sentAt, ackAt = endedAt }: MeshOp): boolean {
   return strikes.some(
     ({ fault, nodes, from, to }) =>
@@ -80,7 +79,7 @@ function hasDiedWith({ strikes, endedAt }: MeshHistory, { sends, sentAt, ackAt =
 
 const DEATHS: readonly string[] = ['crash', 'power-cut', 'failed-sync']
 
-/** The reason why a call may have been carried out at two nodes. */
+/** Returns the fault that explains why two nodes may have executed the call, or undefined. */
 function repeated(history: MeshHistory, op: MeshOp): string | undefined {
   const until = op.ackAt ?? history.endedAt
   const nodes = op.isRouted ? everyNode(history) : [op.answers[0]?.node ?? 0]

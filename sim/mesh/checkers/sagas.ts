@@ -1,10 +1,12 @@
 /**
- * What docs/guides/{sagas,dead-letters}.md promise of cancels and of failed children, by what the handlers of sagas saw.
+ * Checks the guarantees about cancellation and failed child tasks in docs/guides/{sagas,dead-letters}.md.
  *
- * A cancelled trip never ships; what it has booked is undone, the last first and behind its `finally`, and nothing is booked after that. A
- * batch gets of each child that child's result, and ends; a child that is retried does not do its step again.
+ * A cancelled `trip` never reaches its `ship` step. Its bookings are compensated in reverse order after its `finally`
+ * block, and nothing is booked afterwards. A `batch` receives each child's own result and finishes. A retried child
+ * does not repeat its completed step.
  *
- * Exceptions need a reason as in steps.ts. A step is not undone if a crash or failover happens before its result is stored.
+ * Exceptions must be explained by a fault, as in steps.ts. A step is not compensated if a crash or failover happens
+ * before its result is stored.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -39,11 +41,11 @@ export const sagas: MeshChecker = {
   },
 }
 
-/** The entries of a task and of its children. */
+/** The handler invocations of a saga and its child tasks. */
 class Told {
   readonly history: MeshHistory
   readonly entries: readonly Entry[]
-  /** Processes have died under one of these runs until it had failed. */
+  /** Whether one of these runs failed because its attempts were lost in crashes. */
   readonly isSetAside: boolean
 
   constructor(history: MeshHistory, entries: readonly Entry[], isSetAside: boolean) {
@@ -52,7 +54,7 @@ class Told {
     this.isSetAside = isSetAside
   }
 
-  /** In the order of their instants. */
+  /** Returns the matching step events in chronological order. */
   notes(kind: Note['kind'], key: string | RegExp): Note[] {
     const fits = (each: string): boolean => (typeof key === 'string' ? each === key : key.test(each))
     return this.entries
@@ -60,7 +62,9 @@ class Told {
       .sort((a, b) => a.at - b.at)
   }
 
-  /** `what`, unless two nodes may have had one of the at-least-once runs up to that instant without knowing of each other. */
+  /**
+   * Returns the violation `what`, or undefined if the saga is at-least-once and may have had two independent owners.
+   */
   unexplained(what: string, until: number): string | undefined {
     const { history, entries } = this
     const { at: since, isStrict } = entries[0] as Entry
@@ -74,7 +78,7 @@ class Told {
     return reason === undefined ? what : undefined
   }
 
-  /** An attempt may have lost its worker or its owner in that time, or the task has gone to another. */
+  /** Whether any process or worker was lost, or the task changed its owner, in the interval. */
   wasDisturbed(from: number, to: number): boolean {
     const { history, entries } = this
     const losses = [...history.ends, ...(history.tasks?.workerLosses ?? [])]
@@ -83,7 +87,7 @@ class Told {
   }
 }
 
-/** So long after its end a step may not be with its owner yet, ms. */
+/** Maximum time for a step result to reach the task's owner. */
 const SAID_MS = 10_000
 
 function ofTrip(told: Told, { story }: SagaTask, { bookings }: Trip): string | undefined {
@@ -126,7 +130,7 @@ function ofBatch(told: Told, { story, wasStuck }: SagaTask, { items, abandonMs }
     const values = returned.map(({ value }) => value.split(' ')[n])
     const strange = values.find(value => !given.some(note => note.value === value))
     if (strange !== undefined) return `got ${strange} for item ${n}, which none of that has done`
-    // Children that were open when their parent failed are cancelled, and begin anew.
+    // Children that were unfinished when their parent failed are cancelled, and restart from the beginning.
     const again = told.notes('begins', itemKey(n)).find(({ at }) => at > (given[0]?.at ?? at))
     const why = again && abandonMs === 0 && told.unexplained(`has done item ${n} again`, again.at)
     if (typeof why === 'string') return why

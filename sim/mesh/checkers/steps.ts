@@ -1,11 +1,12 @@
 /**
- * What docs/guides/workflows.md promises, by what handlers saw: a step whose result was given is not done again; a result is the same in each later
- * attempt; each message is received once, in the order of sending; a child task has one result; each run ends.
+ * Checks the guarantees in docs/guides/workflows.md. A step whose result was returned is never executed again, and
+ * replays return the same result. Each message is received once and in order. A child task has one result. Every run
+ * finishes.
  *
- * What a handler got counts once a later step has begun: until then nothing has followed from it.
+ * A value that a handler received becomes binding once a later step starts, because nothing depends on it before then.
  *
- * A strict run has no exception. For an at-least-once run, an exception needs a reason in the faults of the nodes that had the run, or owned its task: two of them may not have known of each
- * other, and so had an attempt each. The death of a process is none, since results are on enough stores before they are given.
+ * Strict runs have no exemptions. For an at-least-once run, a fault must explain why two nodes ran it independently. A
+ * crash does not qualify, because a result is replicated before it is returned to the handler.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -63,12 +64,12 @@ export const steps: MeshChecker = {
   },
 }
 
-/** Its handler is not one of those whose ends other checkers know. */
+/** Whether the run belongs to the step or saga workload. */
 export function isOfSteps({ name }: Pick<RunView, 'name'>): boolean {
   return STEP_HANDLERS.includes(name)
 }
 
-/** All entries that share their steps. */
+/** Groups the invocations that share step results, which are those of the same run and restart round. */
 function roundsOf({ entries }: StepHistory): Map<string, Entry[]> {
   const rounds = new Map<string, Entry[]>()
   for (const entry of entries) {
@@ -101,7 +102,7 @@ function repeated(history: MeshHistory, entries: readonly Entry[]): string | und
         : `gave ${value}, and ${before.note.value} at ${seconds(before.note.at)}`
       return `step ${key} ${what} by the attempt of ${seconds(entry.at)} on n${entry.node}`
     }
-    // Attempts at once are judged by what the others had got before this one began.
+    // Attempts can overlap, so only results from before the next attempt's start are binding for it.
     const next = entries[at + 1]
     for (const known of entries.slice(0, at + 1).flatMap(firmOf))
       if (next !== undefined && known.note.at < next.at && !given.has(known.note.key))
@@ -110,7 +111,7 @@ function repeated(history: MeshHistory, entries: readonly Entry[]): string | und
   return undefined
 }
 
-/** What the handler got, and has begun a step after. */
+/** Returns an invocation's binding results: those of steps that it executed, and those followed by another step. */
 function firmOf(entry: Entry): Known[] {
   const last = entry.notes.findLastIndex(({ kind }) => kind === 'begins' || kind === 'restarts')
   const isStep = ({ key }: Note): boolean =>
@@ -122,14 +123,14 @@ function firmOf(entry: Entry): Known[] {
 
 function reasonFor(history: MeshHistory, { entry, note }: Known, again: Entry): string | undefined {
   if (entry.isStrict && again.isStrict) return undefined
-  // The run was on its way to its worker, with the steps of then.
+  // The second attempt may have been dispatched before the step result existed.
   const wayMs = HANDED_MS + busyMs(history, again.node, note.at, again.at)
   if (again.at - wayMs <= note.at && again.node !== entry.node) return 'under way'
   const owners = ownersOf(history, rangeOf(entry.taskId, RANGES), entry.at, again.at)
   return reasonForTwo(history, [entry.node, again.node, ...owners], entry.at, again.at)
 }
 
-/** By run of a child task: the values that its only step gave. */
+/** Returns all values that the `work` steps of child tasks produced. */
 function worksOf({ entries }: StepHistory): Set<string> {
   return new Set(
     entries.flatMap(({ notes }) =>
@@ -138,7 +139,7 @@ function worksOf({ entries }: StepHistory): Set<string> {
   )
 }
 
-/** An order got a result from a child task that no handler of one was given. */
+/** Reports a child result that a parent received although no child produced it. */
 function childRepeated({ notes }: Entry, works: ReadonlySet<string>): string | undefined {
   for (const { kind, key, value } of notes) {
     if (kind !== 'given' || !value.includes(',')) continue
@@ -166,7 +167,7 @@ function unfinished(
   }
   const { state, error, result } = run
   const isFailing = script.actions.at(-1)?.do === 'fail'
-  // Two processes have died under it.
+  // The script may fail on purpose, and a run may fail as poison after two crashes.
   if (state === 'failed' && (isFailing || error?.name === 'SetAside')) return undefined
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
   // Messages that went to different sides of a partition have no order, and an at-least-once run may end on one side.

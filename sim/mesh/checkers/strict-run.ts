@@ -10,7 +10,7 @@ interface Fenced {
   readonly fence: string | undefined
 }
 
-/** The ends that events and the run history report, by task id. */
+/** Returns the outcomes that events and the run history report, by task ID. */
 export function publishedEnds({
   tasks,
   endedAt,
@@ -22,7 +22,9 @@ export function publishedEnds({
   return Map.groupBy([...events, ...listed], ({ runId }) => parseRunId(runId)?.taskId)
 }
 
-/** All reports of a run name the same end. Neither events nor the run history report it twice. */
+/**
+ * Checks that all reports of a run agree on its outcome, and that neither events nor the run history report it twice.
+ */
 export function conflictingEnds(reported: readonly ReportedEnd[]): string | undefined {
   // A failed run is kept until a user retries or cancels it, so a cancel may follow a failure.
   const ends = reported.some(isFailure) ? reported.filter(({ state }) => state !== 'cancelled') : reported
@@ -49,7 +51,9 @@ function outcomeOf({ state, result }: ReportedEnd): string {
   return state === 'completed' ? `the result ${JSON.stringify(result)}` : `the state ${state}`
 }
 
-/** A later attempt has a greater fence. Attempts are ordered by number, because the start of a handler can be delayed. */
+/**
+ * Checks that fencing tokens increase. Attempts are compared by number, because the start of a handler can be delayed.
+ */
 export function fenceViolation(attempts: readonly Fenced[]): string | undefined {
   for (const { attempt, fence } of attempts) {
     if (fence === undefined) return 'an attempt has no fence'

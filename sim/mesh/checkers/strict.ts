@@ -1,7 +1,7 @@
 /**
- * Strict tasks, without an excuse of any fault: a handler of an at-most-once run is entered once; an exactly-once run has one end that
- * counts, and none of its handlers is entered after that; fences grow with the attempts. Events and the run history report
- * the same end, and only a completion has follow-ups.
+ * Checks strict tasks, with no exemption for any fault. An at-most-once run invokes its handler at most once. An
+ * exactly-once run commits one completion, and no attempt starts after it. Fencing tokens increase. Events and the run
+ * history report the same outcome, and only a completion has follow-ups.
  */
 
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
@@ -32,7 +32,7 @@ export const strict: MeshChecker = {
   },
 }
 
-/** When the completions of each run counted. */
+/** Returns the times at which each run was reported as completed. */
 function acceptedOf(history: MeshHistory): ReadonlyMap<string, readonly number[]> {
   const ends = new Map<string, number[]>()
   for (const { runId, at, state } of history.tasks?.accepted ?? [])
@@ -51,7 +51,7 @@ function faultOf(
   if (new Set(fences).size < fences.length) return 'two attempts have one fence'
   if (guarantee === 'at-most-once')
     return attempts.length > 1 ? `was started ${attempts.length} times` : undefined
-  // A user may ask for a run that has failed once more, not for a completed one.
+  // A failed run can be retried manually, but a completed run cannot.
   if (accepted.length > 1) return `completed ${accepted.length} times, at ${accepted.map(seconds).join(', ')}`
   const [endedAt = Number.POSITIVE_INFINITY] = accepted
   const late = attempts.find(({ startedAt }) => startedAt > endedAt + UNDER_WAY_MS)

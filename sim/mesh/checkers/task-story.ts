@@ -1,3 +1,5 @@
+/** Helpers for mesh checkers that derive a task's expected state from its recorded calls, and format its timeline. */
+
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -7,21 +9,24 @@ import type { TaskHistory } from '../tasks/task-history.ts'
 import { seconds } from './checker.ts'
 import { wasShaken } from './trouble.ts'
 
-/** A longer answer waited for other nodes. */
+/** A response that takes at least this long probably waited for unreachable peers. */
 const ALONE_MS = 1000
 
-/** The final definition. */
+/** The definition and pause state that a task must have after all its calls. */
 export interface Holding {
   readonly op: MeshOp
   readonly ackAt: number
   readonly isPaused: boolean
-  /** The last pause was acknowledged as firm. */
+  /** Whether the last pause was acknowledged as `firm`, meaning that all replicas had it. */
   readonly isPauseFirm: boolean
-  /** When it could go on after its last pause; undefined: it was never paused. */
+  /** When the task was last resumed, if ever. */
   readonly resumedAt: number | undefined
 }
 
-/** `nothing`: it was cancelled, or never created. `unknown`: the answers leave several possibilities. */
+/**
+ * Derives the task's final state. Returns `nothing` if it was cancelled or never created, and `unknown` if the
+ * responses are ambiguous.
+ */
 export function holdingOf(history: MeshHistory, story: MeshStory): Holding | 'nothing' | 'unknown' {
   const changes = story.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
   // The changes of a strict task form one linear history, whatever faults occur.
@@ -36,7 +41,7 @@ export function holdingOf(history: MeshHistory, story: MeshStory): Holding | 'no
     if (op.method === 'schedule') {
       if (op.outcome === 'exists' && !isRepeated && holding !== undefined) continue
       if (op.outcome !== 'created' && op.outcome !== 'replaced') return 'unknown'
-      // A paused task stays paused when it is replaced, but not in a new life.
+      // A paused task stays paused when it is replaced, but a new generation starts unpaused.
       holding =
         holding?.isPaused && op.outcome === 'replaced'
           ? { ...holding, op, ackAt }
@@ -64,8 +69,8 @@ function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | unde
 }
 
 /**
- * The change before it was made by a clock that was ahead. The node that carried this one out would know that, unless it was
- * alone: then the answer took long, or left open whether the change counts.
+ * Whether the earlier change may win the merge because a fast clock timestamped it. That requires that an isolated node
+ * executed `op`, which shows as a slow or indeterminate response.
  */
 function mayLoseTo({ tasks }: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
   const { sends, answers, ackAt: until = Number.POSITIVE_INFINITY } = op
@@ -81,7 +86,7 @@ export function hasCompleted(attempt: Attempt): boolean {
   return attempt.end === 'completed'
 }
 
-/** The run has ended: completed, failed for good, or out of attempts. */
+/** Whether the run has completed, failed permanently or exhausted its attempts. */
 export function isOver(attempts: readonly Attempt[]): boolean {
   return attempts.some(each => {
     const max = (each.version?.spec ?? each.story.parent?.spec)?.policy.retry.max ?? 1
@@ -89,7 +94,9 @@ export function isOver(attempts: readonly Attempt[]): boolean {
   })
 }
 
-/** Two processes have died under a run of it: the task is paused, until a user retries that run. */
+/**
+ * Whether a run of the task failed as poison after two crashes. The task is then paused until a user retries that run.
+ */
 export function wasSetAside(history: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
   return setAsideRuns(history).some(({ task }) => task === id)
 }
@@ -99,8 +106,8 @@ export function setAsideRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['p
 }
 
 /**
- * The runs of an at-most-once task that were claimed, and of which users are told that nobody knows their end. The list of past runs
- * counts as an event does, since events may be left out.
+ * Returns the runs of an at-most-once task that were reported as `unknown`. It also reads the run history, because
+ * events can be dropped.
  */
 export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, story: MeshStory): string[] {
   if (guaranteeOf(story) !== 'at-most-once') return []
@@ -131,13 +138,13 @@ export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): b
   })
 }
 
-/** The instant of its timeout; Infinity: it has none. */
+/** Returns when the attempt times out, or Infinity if it has no timeout. */
 export function timeoutAt({ story, version, startedAt }: Attempt): number {
   const timeoutMs = (version?.spec ?? story.parent?.spec)?.policy.timeoutMs ?? 0
   return timeoutMs > 0 ? startedAt + timeoutMs : Number.POSITIVE_INFINITY
 }
 
-/** It failed, or its worker was lost, which counts as an attempt, too. */
+/** Whether the attempt failed or lost its worker. Both count towards the retry limit. */
 function hasNotDone({ end }: Attempt): boolean {
   return end === 'failed' || end === 'orphaned' || end === 'killed'
 }
@@ -147,7 +154,7 @@ interface Line {
   readonly text: string
 }
 
-/** All events of an id, and the faults of its nodes meanwhile: a line each, in order. */
+/** Formats a task's events and the concurrent faults in chronological order, for a failure message. */
 export function told(history: MeshHistory, story: MeshStory, further: readonly Line[] = []): string {
   const lines = [...further]
   const maker = story.parent?.attempts[0]?.story as MeshStory | undefined
@@ -190,13 +197,13 @@ export function told(history: MeshHistory, story: MeshStory, further: readonly L
   const all = lines
     .sort((a, b) => a.at - b.at)
     .map(({ at, text }) => `      ${seconds(at).padStart(12)} ${text}`)
-  // The beginning and the end, as recurring tasks have many events between.
+  // Omit the middle of a long timeline, because recurring tasks have many events.
   if (all.length > LINES_MAX) all.splice(LINES_MAX / 4, all.length - LINES_MAX, '               ...')
   return all.join('\n')
 }
 
 const LINES_MAX = 80
-/** Later events within this time may explain a missing run, ms. */
+/** The timeline includes faults up to this long after the task's last event, because they may explain a missing run. */
 const AFTER_MS = 5000
 
 function dueOf(history: MeshHistory, story: MeshStory): number[] {

@@ -1,4 +1,7 @@
-/** Nothing starts before its instant, by the clock of the node that starts it; and in a calm mesh due runs start at once. */
+/**
+ * Checks that no run starts before some node's clock has reached its due time, and that runs start promptly when there
+ * are no faults.
+ */
 
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
@@ -9,11 +12,11 @@ import { type MeshChecker, seconds } from './checker.ts'
 import { told } from './task-story.ts'
 import { wasTroubled } from './trouble.ts'
 
-/** The latest start after the instant in a calm mesh: the precision of a task is a second. */
+/** Maximum start delay without faults. Tasks have a precision of one second. */
 export const LATE_MS_MAX = 1500
-/** Lateness is not checked this long after faults, and before them: a take-over waits for nodes that may not answer. */
+/** Lateness is not checked for this long after a fault, because a takeover may wait for unresponsive nodes. */
 export const SETTLE_MS = 30_000
-/** A replaced schedule or a trigger may move by this much to avoid the instant of another run, ms. */
+/** Maximum shift of a run's timestamp to avoid a collision with another run, after a trigger or replacement. */
 export const MOVED_MS = 5
 
 export const timeliness: MeshChecker = {
@@ -49,7 +52,7 @@ function latestShown(tasks: TaskHistory, at: number): number {
 }
 
 function lateStart(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  // The end of a pause, or a retry by hand, is not in the run's instant.
+  // A resume or manual retry legitimately starts a run long after its due time.
   if (story.loose || story.ops.some(({ method }) => method !== 'schedule' && method !== 'trigger'))
     return undefined
   for (const [runId, attempts] of runsOf(story)) {
@@ -64,7 +67,7 @@ function lateStart(history: MeshHistory, tasks: TaskHistory, story: MeshStory): 
   return undefined
 }
 
-/** From when on the mesh knew of it. */
+/** Returns the latest time at which the mesh may have learned of the run. */
 function madeAt(story: MeshStory, first: Attempt): number {
   if (story.parent !== undefined) {
     const ends = story.parent.attempts.map(({ endedAt }) => endedAt ?? 0)

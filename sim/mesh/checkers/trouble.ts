@@ -1,44 +1,44 @@
 /**
- * The faults of a mesh in a span of time: they excuse results that would be violations in a calm mesh. They are taken from
- * the strikes and the nodes' views, never from the engines' decisions.
+ * Queries about the faults that were active in an interval. Checkers use them to decide whether an anomaly is allowed.
+ * The results come from the injected faults and the membership views, never from the engines' decisions.
  */
 
 import type { MeshHistory, StrikeReport } from '../history.ts'
 
-/** These cut nodes off from each other. */
+/** Faults that partition the network. */
 const CUTTING = ['halves', 'isolate', 'flip-flop', 'one-way', 'bridge', 'upgrade', 'lone-wipe']
-/** These delay messages, so that nodes may believe that they are cut off. */
+/** Faults that delay messages, which nodes may mistake for a partition. */
 const SLOWING = ['clog', 'swizzle', 'loss', 'slow-links']
-/** These cut one node off from all others. */
+/** Faults that isolate one node from all others. */
 const ISOLATING = ['isolate', 'lone-wipe']
 const CLOGGING = ['clog', 'swizzle']
-/** A node that was cut off or stood still may act on old knowledge until it has caught up; ms after the end of the fault. */
+/** A node may act on stale data for this long after a partition or pause has ended. */
 export const HEAL_MS = 15_000
-/** The greatest delay on a busy machine (busy-machine.ts). */
+/** Maximum event delay on an overloaded machine (busy-machine.ts). */
 const BUSY_MS_MAX = 8000
-/** These end a process in an orderly way. */
+/** Faults that shut a process down gracefully. */
 const STOPPING = ['restart', 'restart-all', 'leave', 'replace', 'upgrade']
-/** These stop so many nodes at once that the others may not know all acknowledged changes. */
+/** Faults that stop so many nodes that the remaining ones may lack acknowledged changes. */
 const MASSIVE = ['mass-crash', 'restart-all']
-/** With this many nodes down, two of the three stores of a list may be among them. */
+/** With this many nodes down, a range with three replicas may have lost its quorum. */
 export const SEVERAL = 2
 
 function overlaps({ from, to }: StrikeReport, since: number, until: number, healMs = HEAL_MS): boolean {
   return from <= until && to + healMs >= since
 }
 
-/** A node was cut off in the span, or shortly before. */
+/** Whether there was a partition during or shortly before the interval. */
 export function wasCut(history: MeshHistory, since: number, until: number): boolean {
   return history.strikes.some(each => CUTTING.includes(each.fault) && overlaps(each, since, until))
 }
 
-/** Two owners that did not know of each other may have changed one task in the span. */
+/** Whether two independent owners may have changed the same task in the interval. */
 export function wasShaken(history: MeshHistory, since: number, until: number): boolean {
   const kinds = [...CUTTING, ...SLOWING, ...MASSIVE, 'pause']
   return history.strikes.some(each => kinds.includes(each.fault) && overlaps(each, since, until))
 }
 
-/** The node may not have received messages in the span, or stood still. */
+/** Whether the node was partitioned or paused during or shortly before the interval. */
 export function wasDeaf(history: MeshHistory, node: number, since: number, until = since): boolean {
   return (
     wasCutOff(history, node, since, until) ||
@@ -48,7 +48,7 @@ export function wasDeaf(history: MeshHistory, node: number, since: number, until
   )
 }
 
-/** Messages to or from the node may have been lost in the span. */
+/** Whether a link of the node was blocked during or shortly before the interval. */
 export function wasCutOff(history: MeshHistory, node: number, since: number, until = since): boolean {
   return linkFaultsOf(history, node).some(each => overlaps(each, since, until))
 }
@@ -62,18 +62,18 @@ export function linkFaultsOf(history: MeshHistory, node: number): StrikeReport[]
   })
 }
 
-/** Its links were too slow for answers in time, which has the effect of a cut. */
+/** Whether the node's links were so slow that requests timed out, which acts like a partition. */
 export function wasTooFar(history: MeshHistory, node: number, since: number, until: number): boolean {
   const states = history.states.filter(each => each.node === node)
   return states.some(({ at, state }, i) => {
     const endsAt = states[i + 1]?.at ?? Number.POSITIVE_INFINITY
     if (state !== 'cut-off' || at > until || endsAt + HEAL_MS < since) return false
-    // `healthy` is also false for a busy machine, so the strike itself is checked.
+    // An overloaded machine also has the state `cut-off`, so check for the fault itself.
     return history.strikes.some(each => each.fault === 'slow-links' && overlaps(each, at, endsAt, 0))
   })
 }
 
-/** Events on the node's machine may have been late in the span. */
+/** Whether the node's machine was overloaded, so that its events may have been delayed in the interval. */
 export function wasBusy(history: MeshHistory, node: number, since: number, until: number): boolean {
   return history.strikes.some(
     ({ fault, nodes, from, to }) =>
@@ -81,14 +81,14 @@ export function wasBusy(history: MeshHistory, node: number, since: number, until
   )
 }
 
-/** The greatest such delay, ms. */
+/** Returns the maximum delay of the node's events from overload in the interval. */
 export function busyMs(history: MeshHistory, node: number, since: number, until: number): number {
   return wasBusy(history, node, since, until) ? BUSY_MS_MAX : 0
 }
 
 /**
- * Until when a call of that span may be carried out by a node that does not know that another has done so: it reached a node
- * that stood still or was cut off, and waited there or on its way.
+ * Returns the latest time at which a message from the interval may still be processed. Partitions, pauses and
+ * congestion can all delay it.
  */
 export function heardUntil(history: MeshHistory, since: number, until: number): number {
   const kinds = [...CUTTING, ...CLOGGING, 'pause']
@@ -99,10 +99,10 @@ export function heardUntil(history: MeshHistory, since: number, until: number): 
   return Math.max(until, ...strikes.map(({ to }) => to + HEAL_MS), ...jams.map(({ to }) => to))
 }
 
-/** Only calendars differ under these faults: see calendars.ts. */
+/** Faults that affect only time zone data (see calendars.ts). */
 const PEACEFUL = ['old-zones']
 
-/** There was any fault of nodes, links or views in the span. */
+/** Whether there was any fault, restart or view change in the interval. */
 export function wasTroubled(history: MeshHistory, since: number, until: number): boolean {
   return (
     history.strikes.some(each => !PEACEFUL.includes(each.fault) && overlaps(each, since, until)) ||
@@ -113,16 +113,18 @@ export function wasTroubled(history: MeshHistory, since: number, until: number):
 }
 
 interface RepeatSpan {
-  /** The node of the other attempt, or the one that answered the call. */
+  /** The node that ran the earlier attempt or responded to the call. */
   readonly node: number
   readonly since: number
-  /** From then on the end of the other attempt is on enough stores, so that a loss of the node is no excuse. */
+  /** When the earlier outcome must have been replicated. Losing the node after this time explains nothing. */
   readonly settledAt: number
-  /** The start that needs a reason. */
+  /** The time of the start that needs an explanation. */
   readonly until: number
 }
 
-/** The reason why a run may have started although another attempt was under way or had ended; undefined if there is none. */
+/**
+ * Returns the fault that explains why a run started although another attempt was running or had finished, or undefined.
+ */
 export function reasonToRepeat(
   history: MeshHistory,
   { node, since, settledAt, until }: RepeatSpan,
@@ -137,14 +139,14 @@ export function reasonToRepeat(
   if (isIn(history.ends.filter(ofNode), since, settledAt)) return 'crash'
   const apart = reasonToBeApart(history, since, until)
   if (apart !== undefined) return apart
-  // A node that takes over then may not find enough others that know.
+  // A new owner may not have reached a quorum.
   if (mostDown(history, since, until) >= SEVERAL) return 'several down'
-  // A view change just before moved ranges: the new owner may not know all changes.
+  // A recent view change may have moved the range to an owner that lacks some changes.
   if (isIn(history.views, since - HEAL_MS, settledAt)) return 'view change'
   return undefined
 }
 
-/** A process of the node ran at some time in the span. */
+/** Whether the node was running at any time in the interval. */
 export function ranWithin(history: MeshHistory, node: number, since: number, until: number): boolean {
   return history.starts.some(start => {
     if (start.node !== node || start.at > until) return false
@@ -153,7 +155,7 @@ export function ranWithin(history: MeshHistory, node: number, since: number, unt
   })
 }
 
-/** The reason why two owners may not have known of each other in the span, regardless of other faults. */
+/** Returns whether a partition or a pause occurred anywhere in the mesh. Either can produce two independent owners. */
 export function reasonToBeApart(
   history: MeshHistory,
   since: number,
@@ -164,12 +166,12 @@ export function reasonToBeApart(
   return stood ? 'pause' : undefined
 }
 
-/** An owner may have reached too few others at that instant, and be unsure. */
+/** Whether so many nodes were down that an owner may have activated without a quorum. */
 export function wereSeveralDown(history: MeshHistory, at: number): boolean {
   return mostDown(history, at, at) >= SEVERAL
 }
 
-/** The most nodes that were down, stood still or had only just started at one instant of the span. */
+/** Returns the highest number of nodes that were simultaneously down, paused or just restarted in the interval. */
 export function mostDown(history: MeshHistory, since: number, until: number): number {
   const pauses = history.strikes
     .filter(({ fault, from, to }) => fault === 'pause' && from <= until && to >= since)

@@ -1,4 +1,4 @@
-/** Equal view ids mean equal views, and different views have different ids: of all views that any node ever had. */
+/** Checks that two membership views have the same ID if and only if they have the same content. */
 
 import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import type { MeshChecker } from './checker.ts'

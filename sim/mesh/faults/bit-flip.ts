@@ -1,6 +1,7 @@
 /**
- * A node dies, and a bit on its disk has changed, in its journal or in a record. The engine has to detect it and to stop; an
- * operator starts it with a repair, which makes its store a new one, and inserts an empty disk if it stops again.
+ * Crashes a node and flips a bit in its journal or in a record. The engine must detect the corruption and stop. The
+ * simulated operator then repairs the disk, which gives the member a new ID, and wipes the disk if the engine stops
+ * again.
  */
 
 import { below } from '../../seeded-random.ts'

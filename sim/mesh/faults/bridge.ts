@@ -1,4 +1,7 @@
-/** The mesh is cut into two parts, and one node is connected with both: its news about either part is wrong for the other. */
+/**
+ * Partitions the mesh in two, except for one node that reaches both sides. That node's gossip contradicts what each
+ * side observes.
+ */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault, namesOf, shuffled } from './fault.ts'

@@ -1,14 +1,14 @@
 /**
- * Overloaded machines: all events for the processes of one, or of all at once, are late by seconds: frames, timers, and the
- * ends of writes. The delay changes all the time. No node is down or cut off.
+ * Overloads one machine or all machines, so that frames, timers and disk completions are delayed by seconds. The delay
+ * keeps changing. No node is down or partitioned.
  */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault, namesOf, shuffled } from './fault.ts'
 
-/** The greatest delay is between these, ms. */
+/** Bounds for the maximum delay of one injection. */
 const WORST_MS = [1000, 8000] as const
-/** The delay changes after about this time, ms. */
+/** Bounds for the interval at which the delay changes. */
 const CHANGES_MS = [500, 3000] as const
 
 export const busyMachine: MeshFault = {
@@ -18,7 +18,7 @@ export const busyMachine: MeshFault = {
   plan({ random, size }) {
     const isShared = random.float() < 0.6
     return {
-      // All processes are on one machine, or one has a machine of its own.
+      // Either all nodes share the overloaded machine, or only one node runs on it.
       nodes: isShared ? shuffled(random, size) : [below(random, size)],
       lastsMs: between(random, 2000, 30_000),
       amount: between(random, ...WORST_MS),

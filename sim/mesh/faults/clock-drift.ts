@@ -1,10 +1,10 @@
-/** The wall clock of a node runs too fast, or too slow, by up to a twentieth; then it is set right. */
+/** Makes a node's wall clock run up to 5% fast or slow, and then corrects it. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'
 
 const STEP_MS = 1000
-/** The drift in a second, ms. */
+/** Maximum drift per second. */
 const DRIFT_MS_MAX = 50
 
 export const clockDrift: MeshFault = {

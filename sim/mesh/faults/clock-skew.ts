@@ -1,4 +1,4 @@
-/** The wall clock of a node is wrong for a while, by milliseconds or by up to ten minutes; then it is set right. */
+/** Offsets a node's wall clock by 5 ms to ten minutes, and later corrects it. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'
@@ -10,7 +10,7 @@ export const clockSkew: MeshFault = {
   meanMs: 25_000,
   takesNodes: false,
   plan({ random, size }) {
-    // As many small ones as large ones.
+    // The distribution is log-uniform, so that small and large offsets are equally common.
     const far = 5 * (SKEW_MS_MAX / 5) ** random.float()
     const amount = Math.round(random.float() < 0.5 ? far : -far)
     return { nodes: [below(random, size)], lastsMs: between(random, 2000, 60_000), amount }

@@ -1,4 +1,4 @@
-/** The wall clock of a node is set, by seconds or by a quarter of an hour; liveness must not depend on it. */
+/** Steps a node's wall clock by up to 15 minutes. Failure detection must not be affected. */
 
 import { below } from '../../seeded-random.ts'
 import type { MeshFault } from './fault.ts'

@@ -1,4 +1,4 @@
-/** Messages from one node to some others are held back for a while, and then all arrive at once. */
+/** Holds the messages from one node to some others for a while, and then delivers them in a burst. */
 
 import { between, type MeshFault, namesOf, oneAndMinority } from './fault.ts'
 

@@ -1,4 +1,4 @@
-/** A node's process is killed, and starts again: soon, later, or after it was held for gone. */
+/** Kills a node's process and restarts it later, possibly after the mesh has declared it gone. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

@@ -1,4 +1,4 @@
-/** A node's disk is full for a while: the node waits, and callers are told. */
+/** Fills a node's disk for a while. The node must wait for space, and return errors to callers. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

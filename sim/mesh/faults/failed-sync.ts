@@ -1,4 +1,4 @@
-/** A sync of a node's disk fails: its content is unknown, so the engine has to stop; it is started again. */
+/** Makes an fsync fail. The disk's content is then unknown, so the engine must stop. The node is restarted later. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

@@ -1,4 +1,7 @@
-/** The interface of a mesh's faults. They are planned first, from the seed alone (planner.ts), and carried out later. */
+/**
+ * The interface of mesh faults. Each injection of a fault (a "strike" in plans and scenario files) is planned from the
+ * seed (planner.ts) and executed later.
+ */
 
 import type { Random } from '../../../src/ports/random.ts'
 import type { Disturbance } from '../../network/link.ts'
@@ -9,12 +12,12 @@ import type { MeshHistory } from '../history.ts'
 import type { MeshNode } from '../node.ts'
 import type { Night } from '../tasks/calendar-draws.ts'
 
-/** The affected nodes, and the details. */
+/** The targets, duration and strength of one fault injection. */
 interface StrikeShape {
-  /** It ends by itself after this. */
+  /** Duration of the fault. */
   readonly lastsMs: number
   readonly nodes: readonly number[]
-  /** The other side, for faults between nodes. */
+  /** For a link fault, the nodes on the other side. */
   readonly others?: readonly number[]
   /** The strength, in the fault's own unit. */
   readonly amount?: number
@@ -22,19 +25,19 @@ interface StrikeShape {
 
 export interface Strike extends StrikeShape {
   readonly fault: string
-  /** After the faults began. */
+  /** Start time, relative to the start of the fault phase. */
   readonly atMs: number
 }
 
 interface PlanContext {
   readonly random: Random
-  /** How many nodes there are. */
+  /** Number of nodes in the mesh. */
   readonly size: number
-  /** All that are up must stay healthy (truth.ts). */
+  /** Whether every running node must stay healthy (see truth.ts). */
   readonly isGentle: boolean
-  /** The mesh has tasks: wall clocks are set by small amounts only. */
+  /** Whether the mesh runs tasks, in which case clock steps stay small. */
   readonly hasTasks: boolean
-  /** Nodes that have not joined yet; a strike lets them. */
+  /** Spare nodes that the `join` fault can add to the mesh. */
   readonly reserves: readonly number[]
 }
 
@@ -44,27 +47,32 @@ export interface MeshContext {
   readonly trace: Trace
   readonly history: MeshHistory
   readonly nodes: readonly MeshNode[]
-  /** The night of a clock change, if the run has one. */
+  /** The daylight saving transition during this simulation, if any. */
   readonly night: Night | undefined
-  /** Disturbs the links from each node in `from` to each in `to`, and updates the truth. */
+  /**
+   * Applies a fault to all links from `from` to `to`, and recomputes node health. Returns a function that ends the
+   * fault.
+   */
   disturb(from: readonly MeshNode[], to: readonly MeshNode[], disturbance: Disturbance): () => void
-  /** Closes the session of a node's worker, and with `dies` ends its process; the returned function lets it come back. */
+  /** Disconnects a node's worker, and kills it if `dies` is true. Returns a function that reconnects it. */
   loseWorker(node: MeshNode, dies: boolean): () => void
-  /** The nodes of a strike. */
+  /** Looks nodes up by number. */
   nodesOf(numbers: readonly number[] | undefined): MeshNode[]
 }
 
 export interface MeshFault {
   readonly name: string
-  /** Mean time between two strikes, ms. */
+  /** Mean time between two injections. */
   readonly meanMs: number
-  /** It takes a node's process or disk: no two such faults strike one node at a time. */
+  /** Whether the fault disables a node's process or disk. A node has at most one such fault at a time. */
   readonly takesNodes: boolean
-  /** It replaces a node's store: the planner limits their number. */
+  /**
+   * Whether the fault permanently removes a member's data or identity. The planner limits the number of such faults.
+   */
   readonly renewsStore?: boolean
-  /** Plans the next strike; undefined if the mesh is too small. */
+  /** Plans one injection. Returns undefined if the fault does not apply to this mesh. */
   plan(context: PlanContext): StrikeShape | undefined
-  /** Strikes now; the returned function ends it. */
+  /** Injects the fault. Returns a function that ends it. */
   strike(context: MeshContext, strike: Strike): () => void
 }
 
@@ -80,7 +88,7 @@ export function shuffled(random: Random, size: number): number[] {
   return numbers
 }
 
-/** One node, and so few others that it has a majority without them. */
+/** Picks one node, and a group of others small enough that the node still reaches a majority without them. */
 export function oneAndMinority(random: Random, size: number): { one: number; few: number[] } {
   const [one, ...rest] = shuffled(random, size) as [number, ...number[]]
   const most = Math.ceil(size / 2) - 1
@@ -91,7 +99,7 @@ export function namesOf(nodes: readonly MeshNode[]): string {
   return nodes.map(node => node.name).join(' ')
 }
 
-/** Mostly short, now and then long. */
+/** Picks a random duration, biased towards the minimum. */
 export function between(random: Random, leastMs: number, mostMs: number): number {
   return leastMs + random.float() ** 2 * (mostMs - leastMs)
 }

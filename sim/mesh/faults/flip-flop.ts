@@ -1,4 +1,4 @@
-/** The links between one node and some others are cut and restored, every 20 s. */
+/** Makes the links between one node and some others flap: they go down or come back every 20 s. */
 
 import { between, type MeshFault, namesOf, oneAndMinority, shuffled } from './fault.ts'
 

@@ -1,4 +1,4 @@
-/** The mesh is cut into two parts of any size, with no messages between them. */
+/** Partitions the mesh into two groups of random size. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault, namesOf, shuffled } from './fault.ts'

@@ -1,4 +1,7 @@
-/** The faults of a mesh; those that only matter to tasks are separate, so that seeds of membership stay the same. */
+/**
+ * All mesh faults. Faults that matter only to tasks are listed separately, so that adding one does not change the
+ * membership-only seeds.
+ */
 
 import { bitFlip } from './bit-flip.ts'
 import { bridge } from './bridge.ts'

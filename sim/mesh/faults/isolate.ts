@@ -1,4 +1,4 @@
-/** One node is cut off: messages to it are lost, or those from it, or both. */
+/** Isolates one node by dropping its inbound messages, its outbound messages or both. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault, shuffled } from './fault.ts'

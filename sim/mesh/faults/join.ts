@@ -1,4 +1,4 @@
-/** New nodes join, with empty disks: one, or several at once. */
+/** Adds one or more nodes with empty disks to the mesh. */
 
 import { below } from '../../seeded-random.ts'
 import { type MeshFault, namesOf, shuffled } from './fault.ts'
@@ -10,7 +10,7 @@ export const join: MeshFault = {
   plan({ random, reserves }) {
     if (reserves.length === 0) return undefined
     const joining = shuffled(random, reserves.length).slice(0, 1 + below(random, reserves.length))
-    // Once joined it stays, and a second strike does nothing.
+    // A node that has joined stays in the mesh, so selecting it again has no effect.
     return { nodes: joining.map(at => reserves[at] as number), lastsMs: 10_000 }
   },
   strike({ nodesOf, trace }, { nodes }) {

@@ -1,9 +1,9 @@
-/** A node leaves the mesh for good. */
+/** Makes a node leave the mesh permanently. */
 
 import { below } from '../../seeded-random.ts'
 import type { MeshFault } from './fault.ts'
 
-/** The other nodes are still a list of three. */
+/** Minimum number of remaining nodes, so that every range can still have three replicas. */
 const LEFT_MIN = 4
 
 export const leave: MeshFault = {
@@ -11,7 +11,7 @@ export const leave: MeshFault = {
   meanMs: 90_000,
   takesNodes: true,
   renewsStore: true,
-  // At least half of the nodes stay (the planner's bound on lost stores).
+  // The planner guarantees that a majority of the original members remains.
   plan: ({ random, size }) =>
     Math.floor(size / 2) + 1 < LEFT_MIN ? undefined : { nodes: [below(random, size)], lastsMs: 10_000 },
   strike({ nodesOf }, { nodes }) {

@@ -1,6 +1,6 @@
 /**
- * A node is cut off, and goes on for a while; then its disk is lost, before other stores have its changes. Changes that it
- * could not share must not have been acknowledged.
+ * Isolates a node, lets it run for a while, and then wipes its disk. This exposes changes that it acknowledged without
+ * replicating them.
  */
 
 import { between, type MeshFault, shuffled } from './fault.ts'

@@ -1,4 +1,4 @@
-/** Every link loses packets, up to a third. */
+/** Makes every link lose up to 30% of its packets. */
 
 import { between, type MeshFault } from './fault.ts'
 

@@ -1,4 +1,4 @@
-/** Ten nodes, or all but two, die at the same instant. */
+/** Crashes up to ten nodes simultaneously, leaving at least two. */
 
 import { between, type MeshFault, shuffled } from './fault.ts'
 
@@ -14,7 +14,7 @@ export const massCrash: MeshFault = {
   },
   strike({ nodesOf }, { nodes, amount = 0 }) {
     const dead = nodesOf(nodes)
-    // Killed, by a power cut, or some of each.
+    // `amount` selects process kills, power failures or a mix of both.
     for (const [at, node] of dead.entries()) {
       if (amount < 0.4 || (amount > 0.8 && at % 2 === 0)) node.kill()
       else node.powerCut()

@@ -1,6 +1,6 @@
 /**
- * Some hosts have a Node with older zone data: by them the clocks of the night's zone change a week earlier or later. Then
- * their Node is updated, while the instants that they computed are still stored.
+ * Gives some hosts outdated time zone data, in which the daylight saving transition is a week early or late. The data
+ * is updated later, while occurrences computed from the old data are still stored.
  */
 
 import { below } from '../../seeded-random.ts'

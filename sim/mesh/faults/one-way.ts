@@ -1,4 +1,4 @@
-/** Messages from one node to some others are lost, all or many; those in the other direction arrive. */
+/** Drops many or all messages from one node to some others. The opposite direction is unaffected. */
 
 import { between, type MeshFault, namesOf, oneAndMinority } from './fault.ts'
 

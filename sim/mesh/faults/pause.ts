@@ -1,13 +1,12 @@
 /**
- * A node stands still for a while, and goes on without noticing: its process is stopped; or its machine is suspended,
- * receives nothing meanwhile, has a monotonic clock that leaves that time out, and gets its network back some seconds after
- * it wakes up.
+ * Freezes a node for a while, by pausing its process or suspending its machine. A suspended machine receives no
+ * packets, its monotonic clock stops, and its network returns some seconds after it wakes up.
  */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'
 
-/** The longest time from a machine's wake-up until it has its network, ms. */
+/** Maximum time from wake-up until the network is available. */
 const NETWORK_MS_MAX = 12_000
 
 export const pause: MeshFault = {
@@ -16,11 +15,11 @@ export const pause: MeshFault = {
   takesNodes: true,
   plan({ random, size, isGentle }) {
     const shape = { nodes: [below(random, size)], lastsMs: between(random, 200, 30_000) }
-    // Taken from the digits, so that all other draws of the seed stay the same.
+    // Derive these values from the duration's fractional part, so that the seed's random sequence is unchanged.
     const [isSuspended, share] = [shape.lastsMs % 1 < 0.5, (shape.lastsMs * 2) % 1]
     return isGentle || !isSuspended ? shape : { ...shape, amount: share * share * NETWORK_MS_MAX }
   },
-  /** `amount`: the machine is suspended, and gets its network so many ms after it wakes up. */
+  /** If `amount` is set, the machine is suspended, and its network returns `amount` ms after it wakes up. */
   strike({ nodes: all, nodesOf, disturb, clock }, { nodes, amount }) {
     const [node] = nodesOf(nodes)
     if (node === undefined) return () => {}

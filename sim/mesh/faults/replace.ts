@@ -1,12 +1,12 @@
 /**
- * A node is replaced: it leaves, or it dies and an operator removes its store at another node; then a machine with an empty
- * disk takes its place.
+ * Replaces a node with one that has an empty disk. The old member either leaves gracefully, or crashes and is removed
+ * with `forget`.
  */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshContext, type MeshFault } from './fault.ts'
 
-/** An operator tries again until the mesh has seen that the store is not live, ms. */
+/** Retry interval for `forget`, which fails while the mesh still considers the member live. */
 const AGAIN_MS = 3000
 const TRIES = 30
 

@@ -1,4 +1,4 @@
-/** The whole mesh goes down, by orderly stops or a power cut, and comes up again, node by node. */
+/** Stops the whole mesh, gracefully or by a power failure, and restarts the nodes at staggered times. */
 
 import { between, type MeshFault, shuffled } from './fault.ts'
 

@@ -1,9 +1,9 @@
-/** A node is stopped in an orderly way, and started again. Its attempts may end, or are aborted at once. */
+/** Shuts a node down gracefully and restarts it. Running attempts get either the default grace period or none. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'
 
-/** The default of `close()`. */
+/** The default grace period of `close()`. */
 export const GRACE_MS = 10_000
 
 export const restart: MeshFault = {

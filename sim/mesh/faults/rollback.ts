@@ -1,4 +1,4 @@
-/** A node's disk is restored from an image of some restarts ago: the node must not go on as if nothing had happened. */
+/** Restores a node's disk from an image taken one or two restarts earlier. The mesh must detect the rollback. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'
@@ -18,7 +18,7 @@ export const rollback: MeshFault = {
     if (node === undefined) return () => {}
     const image = node.image()
     let isOver = false
-    // The starts that are not in the image.
+    // Restart the node, so that the image's boot counter becomes outdated.
     const again = (left: number): void => {
       if (isOver) return
       node.kill()

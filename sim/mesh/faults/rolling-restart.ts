@@ -1,15 +1,15 @@
 /**
- * All nodes restart, one after the other, as when a new version is rolled out: each is stopped in an orderly way, and its
- * attempts may end, or all are killed; each is up again before the next one's turn.
+ * Restarts all nodes one at a time, as in a rolling deploy. The nodes are either all shut down gracefully or all
+ * killed.
  */
 
 import { type MeshFault, shuffled } from './fault.ts'
 import { GRACE_MS } from './restart.ts'
 
-/** From the end of a process to its next start, and from there to the next one's turn, ms. */
+/** Bounds for each node's downtime, and for the gap before the next node stops. */
 const AWAY_MS = [200, 2000] as const
 const PEACE_MS = [500, 4000] as const
-/** The longest time of a stop; quick handlers end sooner. */
+/** Time budgeted for each shutdown. */
 const STOP_MS = 1500
 
 export const rollingRestart: MeshFault = {
@@ -41,7 +41,7 @@ export const rollingRestart: MeshFault = {
       })
     }
     next(0)
-    // Nodes that are down at that moment are started as well.
+    // A node that is down when the fault ends is still restarted by its pending timer.
     return () => {
       isOver = true
     }

@@ -1,6 +1,6 @@
 /**
- * Links of some nodes, or all, are many times slower, and narrow. Within a rack answers still come in time; between regions
- * they may not.
+ * Increases the latency and limits the bandwidth of some nodes' links. On a LAN, responses still arrive in time. On a
+ * WAN, they may not.
  */
 
 import { below } from '../../seeded-random.ts'

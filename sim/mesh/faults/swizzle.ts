@@ -1,6 +1,6 @@
 /**
- * The links of some nodes clog, one node after the other, and recover in another order: the nodes differ in what they
- * receive last, and first again (FoundationDB's swizzled clogging).
+ * Blocks the links of several nodes one by one, and unblocks them in a different order, so that each node misses
+ * different messages. This is FoundationDB's "swizzle-clogging".
  */
 
 import { below } from '../../seeded-random.ts'

@@ -1,7 +1,4 @@
-/**
- * A node loses its power in the middle of a write: the last blob of its journal is cut short or garbled. It was not
- * acknowledged.
- */
+/** Cuts a node's power during a write, which truncates or corrupts its last unacknowledged journal blob. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

@@ -1,12 +1,12 @@
 /**
- * All nodes get a new version, one after the other, with a wire protocol that the old one does not know: updated nodes are
- * only admitted by updated ones. Nothing is promised meanwhile except that no task is lost.
+ * Upgrades the nodes one by one to an incompatible wire protocol, so that old and new nodes cannot connect. The only
+ * guarantee during the upgrade is that no task is lost.
  */
 
 import { type MeshFault, shuffled } from './fault.ts'
 import { GRACE_MS } from './restart.ts'
 
-/** From one node's turn to the next, ms. */
+/** Bounds for the time between the upgrades of two nodes. */
 const TURN_MS = [1000, 5000] as const
 
 export const upgrade: MeshFault = {

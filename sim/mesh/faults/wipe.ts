@@ -1,4 +1,4 @@
-/** A node comes back with an empty disk: it is a new member without data, and the old store stays away. */
+/** Restarts a node with an empty disk. It joins as a new member, and the old member never returns. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

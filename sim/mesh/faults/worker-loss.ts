@@ -1,4 +1,4 @@
-/** The session of a node's worker closes while attempts run, and now and then the worker's process ends. */
+/** Disconnects a node's worker while attempts are running, and sometimes kills the worker's process. */
 
 import { below } from '../../seeded-random.ts'
 import { between, type MeshFault } from './fault.ts'

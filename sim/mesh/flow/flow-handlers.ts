@@ -1,4 +1,7 @@
-/** The handlers of flow control. Both take a while, and those of tasks in order fail a few times before they complete. */
+/**
+ * The handlers of the flow-control workload. `paced` has concurrency and rate limits. `sequence` runs ordered tasks,
+ * some of which fail before they complete.
+ */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import { type HandlerLimit, handlerLimitOf, type Rate, rateText } from '../../../src/model/task/limits.ts'
@@ -7,18 +10,18 @@ import type { FlowHandler, FlowHistory } from './flow-history.ts'
 
 export const FLOW_HANDLERS: readonly string[] = ['paced', 'sequence'] satisfies readonly FlowHandler[]
 
-/** Runs of `paced` at a time, in the whole mesh. */
+/** Mesh-wide concurrency limit of the `paced` handler. */
 export const PACED_MAX = 3
-/** Of them for one tenant. */
+/** Per-tenant concurrency limit of the `paced` handler. */
 export const PACED_TENANT_MAX = 1
 
-/** Of them so many begin within the period. */
+/** Rate limit of the `paced` handler. */
 export const PACED_RATE: Rate = { max: 3, periodMs: 1000 }
 
 export interface FlowPayload {
   readonly tenant: string
   readonly ms: number
-  /** So many attempts fail. */
+  /** Number of initial attempts that fail. */
   readonly fails: number
 }
 

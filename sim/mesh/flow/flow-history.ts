@@ -1,8 +1,8 @@
-/** What handlers with limits, and those of tasks in order, did: the judge of flow control knows no more of a run. */
+/** Records the handler invocations of the flow-control workload for its checker. */
 
 import type { MeshStory } from '../tasks/mesh-op.ts'
 
-/** One handler has limits, and the tasks of the other run in order, for each tenant. */
+/** `paced` has concurrency and rate limits. `sequence` runs each tenant's tasks in order. */
 export type FlowHandler = 'paced' | 'sequence'
 
 export interface FlowTask {
@@ -11,7 +11,7 @@ export interface FlowTask {
   readonly tenant: string
 }
 
-/** A handler was entered. */
+/** One invocation of a handler. */
 export interface FlowEntry {
   readonly handler: FlowHandler
   readonly tenant: string
@@ -21,14 +21,14 @@ export interface FlowEntry {
   readonly at: number
   endedAt: number
   isCompleted: boolean
-  /** From then on nobody hears of it. */
+  /** When the worker disconnected during this invocation, or Infinity. */
   lostAt: number
 }
 
 export class FlowHistory {
   readonly #now: () => number
   readonly tasks: FlowTask[] = []
-  /** In the order of their instants. */
+  /** All invocations in chronological order. */
   readonly entries: FlowEntry[] = []
 
   constructor(now: () => number) {
@@ -48,8 +48,7 @@ export class FlowHistory {
   }
 
   /**
-   * Tasks of the limited handler that are not carried out yet. While a run waits for a permit, only its owner knows that its
-   * instant was reached.
+   * IDs of the unfinished `paced` tasks. While a run waits for a permit, only its owner's record shows that it is due.
    */
   get waiting(): ReadonlySet<string> {
     const done = new Set(this.entries.filter(({ isCompleted }) => isCompleted).map(({ taskId }) => taskId))
@@ -57,7 +56,7 @@ export class FlowHistory {
     return new Set(ids.filter(id => !done.has(id)))
   }
 
-  /** The session of the node's handlers was lost. */
+  /** Marks a node's running invocations as lost, because its worker disconnected. */
   lost(node: number): void {
     for (const entry of this.entries)
       if (entry.node === node && entry.endedAt === Number.POSITIVE_INFINITY)

@@ -1,6 +1,7 @@
 /**
- * FlowWorkload: tasks whose handler has limits, and tasks in order. It has draws and clients of its own, so that a seed's other calls are the
- * same with and without it. A task in order is scheduled once the one before it is acknowledged, so that their order is known.
+ * Schedules tasks for handlers with limits, and ordered tasks. It has its own random stream and clients, so it does not
+ * change a seed's other calls. An ordered task is scheduled only after its predecessor is acknowledged, so that the
+ * expected order is known.
  */
 
 import { idAt, placeOf } from '../../../src/model/task/ids.ts'
@@ -22,7 +23,7 @@ interface WorkloadPorts {
 }
 
 const TENANTS = ['acme', 'zeta', 'exact']
-/** Its tasks are exactly-once. */
+/** The tenant whose ordered tasks are exactly-once. */
 const STRICT_TENANT = 'exact'
 
 export class FlowWorkload {
@@ -50,7 +51,7 @@ export class FlowWorkload {
     if (random.float() < 0.5)
       return this.#schedule('paced', { tenant, ms: 50 + random.float() * 1000, fails: 0 })
     const last = history.tasks.findLast(task => task.handler === 'sequence' && task.tenant === tenant)
-    // With several at once the first of them may still run.
+    // Wait only for the previous task's acknowledgement. That task may still be running.
     if (last !== undefined && !isAnswered(last.story)) return
     const fails = random.float() < 0.2 ? 1 + Math.floor(random.float() * 2) : 0
     this.#schedule('sequence', { tenant, ms: 10 + random.float() * 300, fails })

@@ -1,4 +1,7 @@
-/** SagaWorkload: users who make sagas (sagas.ts), cancel their trips, and retry what has failed of their batches. Its draws are its own. */
+/**
+ * Creates sagas (sagas.ts), cancels `trip` tasks, and manually retries failed `batch` tasks or their children. It has
+ * its own random stream.
+ */
 
 import { streamOf } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
@@ -11,9 +14,9 @@ import { drawSaga } from './sagas.ts'
 import { type Batch, type Entry, progressOf, type SagaTask } from './step-history.ts'
 import { guaranteeAt, type WorkloadPorts } from './step-workload.ts'
 
-/** Users look so often, ms. */
+/** Interval at which a simulated user checks a saga. */
 const LOOK_MS = 1500
-/** A user who retries children retries their parent once nothing has happened for so long, ms. */
+/** After this long without progress, the user retries the parent instead of its children. */
 const PATIENCE_MS = 20_000
 
 export class SagaWorkload {
@@ -28,7 +31,7 @@ export class SagaWorkload {
     this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
   }
 
-  /** A batch has not returned, or a trip has a booking that is not undone. */
+  /** Whether a batch is unfinished, or a trip has a booking that is not compensated yet. */
   get isPending(): boolean {
     const { history } = this.#ports
     return history.sagas.some(({ story, saga }) => {
@@ -46,7 +49,7 @@ export class SagaWorkload {
     this.#arrivals.start()
   }
 
-  /** No new tasks; those that are there are looked after. */
+  /** Stops creating sagas. Existing sagas are still cancelled and retried. */
   stop(): void {
     this.#arrivals.stop()
   }
@@ -76,7 +79,7 @@ export class SagaWorkload {
     else if (hasOne) this.#later(LOOK_MS, () => this.#retry(task, saga, new Map()))
   }
 
-  /** Until a node says that it has cancelled the task: one that is cut off may not know it. */
+  /** Repeats the cancellation until a node confirms it, because a partitioned node may not know the task. */
   #cancel(story: MeshStory): void {
     const last = story.ops.at(-1)
     if (last?.answer?.cancelled === true || last?.unknown === true) return
@@ -84,7 +87,7 @@ export class SagaWorkload {
     this.#later(LOOK_MS, () => this.#cancel(story))
   }
 
-  /** `stories`: of the children that were retried. */
+  /** Polls a batch and retries its failures. `stories` holds the call logs of the retried children. */
   #retry(task: SagaTask, batch: Batch, stories: Map<string, MeshStory>): void {
     const { clock, history } = this.#ports
     const { story } = task

@@ -1,6 +1,7 @@
 /**
- * Sagas: runs with steps that do not go the straight way. A `trip` books, waits for what never comes, and is cancelled at any point of that.
- * A `batch` has child tasks, `item`, that fail at first, and goes on by its own attempts or by a user's retries.
+ * Workflow handlers that test cancellation and failure. A `trip` makes bookings, waits for a message that never
+ * arrives, and is cancelled at a random point. A `batch` has `item` child tasks that fail at first, and recovers
+ * through automatic or manual retries.
  */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -11,7 +12,7 @@ import type { Batch, Entry, Saga, Trip } from './step-history.ts'
 
 type Item = Batch['items'][number] & { readonly n: number }
 
-/** The key of the note by which an item says which it is. */
+/** The step key that identifies a batch's nth item in the history. */
 export const itemKey = (n: number): string => `item ${n}`
 
 export function drawSaga(random: Random): Saga {

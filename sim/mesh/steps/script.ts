@@ -1,46 +1,46 @@
 /**
- * The script of a simulated handler with steps: it lies in the payload of its task, so each attempt, on any node, does the same. All waits
- * end by themselves or by a message that the workload sends.
+ * Random scripts for simulated workflows. The script is the task's payload, so every attempt performs the same actions
+ * on any node. Every wait ends by a timeout or by a message from the workload.
  */
 
 import type { Random } from '../../../src/ports/random.ts'
 
 export type Action =
-  /** `fails`: so many tries throw, and the step has retries. `undo`: it can be taken back. */
+  /** Runs a step that throws `fails` times before it succeeds. With `undo`, the step has a compensation. */
   | { readonly do: 'step'; readonly ms: number; readonly fails: number; readonly undo: boolean }
-  /** Steps side by side, one for each duration. */
+  /** Runs concurrent steps, one per duration. */
   | { readonly do: 'beside'; readonly ms: readonly number[] }
   | { readonly do: 'sleep'; readonly ms: number }
-  /** For a message that comes. */
+  /** Waits for a message that the workload always sends. */
   | { readonly do: 'wait'; readonly name: string }
-  /** For a message that may come, and a step that depends on it. */
+  /** Waits with a timeout for a message that may never be sent, and then runs a step. */
   | { readonly do: 'hurry'; readonly name: string; readonly ms: number }
-  /** The same, in a race with a sleep: its messages have a name of their own, as a wait that has lost goes on. */
+  /** Races a message against a sleep. Each race has its own message name, because a losing wait stays active. */
   | { readonly do: 'race'; readonly ms: number }
   | { readonly do: 'all'; readonly parts: readonly Part[] }
-  /** Attempts up to this number throw here. */
+  /** Throws in all attempts up to number `upTo`. */
   | { readonly do: 'throw'; readonly upTo: number }
-  /** The first rounds begin anew here. */
+  /** Calls `run.restart()`, except in the last round. */
   | { readonly do: 'restart' }
-  /** The run fails for good, and undoes its steps. */
+  /** Fails the run permanently, which compensates its steps. */
   | { readonly do: 'fail' }
 
 /** A child task. */
 export interface Part {
   readonly ms: number
-  /** It sleeps so long before. */
+  /** Duration of a durable sleep before the child's step. */
   readonly sleepMs: number
   readonly fails: boolean
 }
 
 export interface Script {
   readonly actions: readonly Action[]
-  /** It is gone through so many times, with a restart between. */
+  /** Number of times that the script runs, with a restart between rounds. */
   readonly rounds: number
   readonly round: number
 }
 
-/** A message that the workload sends, so long after the one before. */
+/** A message that the workload sends `afterMs` after the previous one. */
 export interface PlannedMessage {
   readonly name: string
   readonly afterMs: number
@@ -51,9 +51,9 @@ export interface Draft {
   readonly messages: readonly PlannedMessage[]
 }
 
-/** Begins the names of messages for races. */
+/** Name prefix of the messages for `race` actions. */
 export const RACE = 'race '
-/** Waits up to this long stay in the handler: about half of them should. */
+/** Waits up to this long do not suspend the handler. Scripts include both shorter and longer waits. */
 const SHORT_MS = 1000
 
 export function drawScript(random: Random): Draft {

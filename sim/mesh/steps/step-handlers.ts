@@ -1,4 +1,7 @@
-/** Handlers that carry out a script, in steps, and note what they see. `order` waits for tasks of `part`. */
+/**
+ * Workflow handlers that execute a script and record what they observe. `order` is the parent, and `part` runs its
+ * child tasks.
+ */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
@@ -11,11 +14,11 @@ export const STEP_HANDLERS: readonly string[] = ['order', 'part', 'trip', 'batch
 export interface HandlerPorts {
   readonly node: number
   readonly history: StepHistory
-  /** Within the process of the handlers. */
+  /** Sleeps on the clock of the worker's process. */
   readonly sleep: (ms: number) => Promise<void>
 }
 
-/** What a run has got, from its first round on. */
+/** The messages that a run has received in all its rounds. */
 export interface Got {
   readonly messages: ReadonlyArray<readonly [name: string, value: number]>
 }
@@ -68,7 +71,7 @@ export async function stepOf(
     history.note(entry, 'ends', name, String(made))
     return made
   }
-  // Now and then a result that lies in pieces.
+  // Occasionally return a result so large that it is stored in chunks.
   const filler = ms % LARGE_EACH === 1 ? 'x'.repeat(LARGE_LENGTH) : ''
   const kept = await run.step(key, async ({ attempt }) => `${await take(key, attempt)}${filler}`, {
     ...(fails > 0 ? { retry: RETRY } : {}),
@@ -80,7 +83,7 @@ export async function stepOf(
   return value
 }
 
-/** One attempt. */
+/** Executes the script for one invocation of the `order` handler. */
 class Order {
   readonly #run: Run<OrderPayload>
   readonly #entry: Entry
@@ -175,13 +178,13 @@ export function childGuarantee({ fence }: Pick<Run, 'fence'>): Guarantee {
   return fence === undefined ? 'at-least-once' : 'exactly-once'
 }
 
-/** No message came in time. */
+/** Converts a wait's timeout to undefined, and rethrows other errors. */
 function inTime(error: unknown): undefined {
   if ((error as { code?: string }).code !== 'TIMEOUT') throw error
   return undefined
 }
 
-/** The end of a child task under which two processes have died. */
+/** The value recorded for a child task that failed as poison. */
 export const SET_ASIDE = 'set aside'
 
 function failureOf({ name, message }: Error): string {

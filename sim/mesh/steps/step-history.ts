@@ -1,30 +1,31 @@
-/** What handlers with steps saw and did, and the messages that were sent to them: the judge of steps knows no more of a run. */
+/** Records what workflow handlers did and which messages were sent to them, for the step and saga checkers. */
 
 import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
 import type { PlannedMessage, Script } from './script.ts'
 
 /**
- * begins, ends: the function of a step, or of its undo. given: the handler got a result. restarts, returns, throws: it is at its end.
+ * `begins` and `ends` bracket the function of a step or compensation. `given` means that the handler received a result.
+ * `restarts`, `returns` and `throws` are the ways in which an invocation ends.
  */
 export type NoteKind = 'begins' | 'ends' | 'given' | 'restarts' | 'returns' | 'throws'
 
 export interface Note {
   readonly at: number
   readonly kind: NoteKind
-  /** Of the step, or the wait. */
+  /** The key of the step or wait. */
   readonly key: string
-  /** Each end of a step has a value of its own. */
+  /** The result. Every execution of a step produces a unique value. */
   readonly value: string
 }
 
-/** A handler was entered. */
+/** One invocation of a workflow handler. */
 export interface Entry {
   readonly runId: string
   readonly taskId: string
-  /** Steps of an earlier round are forgotten. */
+  /** Increases with each `run.restart()`, which discards the earlier step results. */
   readonly round: number
   readonly attempt: number
-  /** The run has a fence. */
+  /** Whether the run has a fencing token. */
   readonly isStrict: boolean
   readonly node: number
   readonly at: number
@@ -37,7 +38,7 @@ export interface SentMessage {
   readonly op: MeshOp
 }
 
-/** A task that users asked for. */
+/** A top-level workflow task that the workload created. */
 export interface SteppedTask {
   readonly story: MeshStory
   readonly script: Script
@@ -48,13 +49,13 @@ export interface SteppedTask {
 export interface SagaTask {
   readonly story: MeshStory
   readonly saga: Saga
-  /** Nothing happened for long, though its user had retried what had failed. */
+  /** Whether the saga stalled although its failures had been retried. */
   wasStuck: boolean
 }
 
 export class StepHistory {
   readonly #now: () => number
-  /** Of all handlers, in the order of their instants. */
+  /** All invocations in chronological order. */
   readonly entries: Entry[] = []
   readonly tasks: SteppedTask[] = []
   readonly sagas: SagaTask[] = []
@@ -73,7 +74,7 @@ export class StepHistory {
     return entered
   }
 
-  /** The entries of a task that users made, and of its children. */
+  /** Returns the invocations of a top-level task and its children. */
   familyOf(task: string): readonly Entry[] {
     return this.#families.get(task) ?? []
   }
@@ -82,7 +83,7 @@ export class StepHistory {
     entry.notes.push({ at: this.#now(), kind, key, value })
   }
 
-  /** Like no other. */
+  /** Returns a unique number. */
   value(): number {
     return ++this.#values
   }
@@ -95,20 +96,23 @@ export function progressOf(entries: readonly Entry[]): number {
 
 export interface Trip {
   readonly kind: 'trip'
-  /** Each is a step that can be undone, and a sleep. */
+  /** Each booking is an optional sleep, followed by a step with a compensation. */
   readonly bookings: ReadonlyArray<{ readonly ms: number; readonly sleepMs: number }>
-  /** It begins with a look at its signal. */
+  /** Whether the handler checks its abort signal first. */
   readonly looks: boolean
   readonly cancelMs: number
 }
 
 export interface Batch {
   readonly kind: 'batch'
-  /** So many attempts of each throw behind its step. */
+  /** The child tasks. The first `fails` attempts of each throw after completing their step. */
   readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
-  /** `itself`: by its attempts. Else it has one, and a user retries it, or its failed children. */
+  /**
+   * `itself` uses automatic retries. Otherwise the batch has one attempt, and a user retries the parent or its failed
+   * children.
+   */
   readonly retried: 'itself' | 'parent' | 'child'
-  /** Its first attempt fails after so long, while children may be open; 0: it does not. */
+  /** If positive, the first attempt fails after this time, possibly while children are running. */
   readonly abandonMs: number
 }
 

@@ -1,7 +1,6 @@
 /**
- * StepWorkload: tasks whose handlers have steps, and the messages that these wait for. It has draws and clients of its own, so that a
- * seed's other calls are the same with and without it. Messages to one task are sent one after the other, each after the answer to the
- * one before.
+ * Creates workflow tasks, and sends the messages that they wait for. It has its own random stream and clients, so it
+ * does not change a seed's other calls. Each message to a task is sent only after the previous one was acknowledged.
  */
 
 import type { Guarantee } from '../../../src/model/task/policy.ts'
@@ -28,7 +27,7 @@ export function guaranteeAt({ hasStrict }: WorkloadPorts, serial: number): Guara
   return hasStrict && serial % 2 === 0 ? 'exactly-once' : 'at-least-once'
 }
 
-/** Whether a call was answered is looked at so often, ms. */
+/** Interval at which the workload checks whether a call has a response. */
 const LOOK_MS = 100
 const RESEND_MS = 3000
 
@@ -52,7 +51,7 @@ export class StepWorkload {
     this.#arrivals.start()
   }
 
-  /** No new tasks; those that are there get their messages. */
+  /** Stops creating tasks. Existing tasks still get their messages. */
   stop(): void {
     this.#arrivals.stop()
   }
@@ -100,7 +99,7 @@ export class StepWorkload {
     })
   }
 
-  /** The task was created, and no invocation has reached the end of its script. */
+  /** Whether the task was created, and no invocation has reached the end of its script. */
   #isOpen({ story, script: { actions } }: SteppedTask): boolean {
     const isEnd = ({ kind, key }: Note): boolean =>
       kind === 'returns' || (kind === 'throws' && actions[Number(key)]?.do === 'fail')

@@ -1,13 +1,13 @@
 /**
- * Cron schedules about a night on which clocks change: the mesh's wall clock begins shortly before it, and the patterns use
- * the local times on both sides, also those that do not exist or exist twice.
+ * Generates cron schedules around a daylight saving transition. The simulation starts shortly before the transition.
+ * The patterns use local times on both sides of it, including nonexistent and repeated times.
  */
 
 import type { CronSchedule } from '../../../src/model/task/schedule/schedule.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { offsetOf } from '../../checkers/calendar.ts'
 
-/** Zones and instants of clock changes; forwards and back by an hour or half of one, at midnight, at two and at three. */
+/** Real transitions in both directions, of 30 or 60 minutes, at midnight, 02:00 and 03:00 local time. */
 export const NIGHTS: readonly Night[] = [
   { tz: 'Europe/Berlin', at: Date.UTC(2025, 2, 30, 1) },
   { tz: 'Europe/Berlin', at: Date.UTC(2025, 9, 26, 1) },
@@ -22,7 +22,7 @@ export const NIGHTS: readonly Night[] = [
 
 export interface Night {
   readonly tz: string
-  /** The instant of the change. */
+  /** The time of the transition in epoch ms. */
   readonly at: number
 }
 
@@ -30,7 +30,7 @@ const OTHER_ZONES = ['UTC', 'Asia/Kolkata', 'America/St_Johns']
 const MINUTE_MS = 60_000
 const AROUND_MS = 10 * MINUTE_MS
 
-/** A schedule that fires now and then in the next minutes. */
+/** Returns a random cron schedule that targets the next few minutes. */
 export function cronAbout(night: Night, now: number, random: Random): CronSchedule {
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random.float() * items.length)] as T
   const tz = random.float() < 0.75 ? night.tz : pick(OTHER_ZONES)
@@ -52,7 +52,7 @@ function patternAbout(tz: string, now: number, random: Random, pick: <T>(items: 
   if (dice < 0.25) return `*/${pick([2, 5, 10, 15, 30])} * * * * *`
   if (dice < 0.4) return `${second} * * * * *`
   if (dice < 0.5) return `${second} */${pick([1, 2, 3])} * * * *`
-  // A local time of the near future by the offset before or after the change.
+  // Pick a local time in the near future, using the UTC offset from either before or after the transition.
   const at = now + 5000 + random.float() * 5 * MINUTE_MS
   const local = new Date(at + offsetOf(tz, pick([now - AROUND_MS, now + AROUND_MS])))
   const [hour, minute] = [local.getUTCHours(), local.getUTCMinutes()]

@@ -1,6 +1,6 @@
 /**
- * EngineLink: the channel of a client to one engine of a mesh, for the life of that engine's process. It numbers calls and
- * delivers each answer, or the loss of the channel; answers after the caller's patience are delivered, too.
+ * A client's connection to one engine process. It numbers the calls, and reports either the response or the loss of the
+ * connection for each. It also delivers responses that arrive after the caller's timeout.
  */
 
 import type { CallAnswers, CallRequest } from '../../../src/model/wire/calls.ts'
@@ -12,18 +12,18 @@ import type { SimulatedProcess } from '../../process.ts'
 export interface TaskNode {
   readonly number: number
   readonly name: string
-  /** The life of its process that takes calls now; undefined: none does. */
+  /** The incarnation number of the process that accepts calls, or undefined if none does. */
   readonly life: number | undefined
-  /** A channel between its engine and this process; undefined: it takes no connections. */
+  /** Opens a channel from `process` to the node's engine. Returns undefined if the engine is not ready. */
   attach(process: SimulatedProcess, direct: boolean): WorkerChannel | undefined
   /** The node's wall clock. */
   wallNow(): number
-  /** The number of the node that it holds for the owner of the id. */
+  /** Returns the number of the node that owns the task, according to this node's view. */
   ownerOf(id: string): number | undefined
 }
 
 export interface Reply {
-  /** One for each item. */
+  /** A status or error for each item of the request. */
   readonly results: ReadonlyArray<string | CallFailed>
   readonly answer: Record<string, unknown> | undefined
 }
@@ -67,7 +67,7 @@ export class EngineLink {
     })
   }
 
-  /** It leads to the process that runs there now. */
+  /** Whether the link is usable, and the node has not restarted since it was opened. */
   get isOpen(): boolean {
     return this.#isOpen && this.node.life === this.life
   }
@@ -78,7 +78,7 @@ export class EngineLink {
     this.#channel.send(bytes(call))
   }
 
-  /** The answer; undefined if the call was refused, or the channel lost. */
+  /** Makes a call. Resolves with undefined if the call is rejected or the connection is lost. */
   ask<M extends keyof CallAnswers>(
     request: CallRequest & { readonly method: M },
   ): Promise<CallAnswers[M] | undefined> {
@@ -90,12 +90,12 @@ export class EngineLink {
     )
   }
 
-  /** No further calls; answers under way are still delivered. */
+  /** Marks the link as unusable for new calls. Responses in flight are still delivered. */
   abandon(): void {
     this.#isOpen = false
   }
 
-  /** Answers under way are no longer delivered. */
+  /** Closes the link and discards responses in flight. */
   close(): void {
     this.#isOpen = false
     this.#channel.close()

@@ -1,6 +1,6 @@
 /**
- * The application with handlers beside a node's engine: the library's own half of the protocol (src/api), as in a user's thread, on the
- * clock of the simulated process.
+ * Runs real handlers through the real client library (src/api), as an application thread would, on the clock of a
+ * simulated process.
  */
 
 import { BaseClient, type BaseClientOptions } from '../../../src/api/base-client.ts'
@@ -14,10 +14,10 @@ import type { TaskNode } from './engine-link.ts'
 
 export interface Application {
   readonly name: string
-  /** `sleep` is within the process of the handlers. */
+  /** Creates the handlers. `sleep` uses the clock of the worker's process. */
   readonly handlers: (sleep: (ms: number) => Promise<void>) => Handlers
   readonly limits?: ReadonlyMap<string, HandlerLimit>
-  /** Handlers that are under way go on, and nobody hears of them. */
+  /** Called on a disconnect. Running handlers continue, but their outcomes are not reported. */
   readonly lost?: () => void
 }
 
@@ -26,7 +26,7 @@ export class FrontWorker {
   readonly #random: SeededRandom
   readonly #application: Application
   #lives = 0
-  /** Closes its connection; undefined: it has none. */
+  /** Closes the current connection. It is undefined while disconnected. */
   #end: (() => void) | undefined
 
   constructor(node: TaskNode, random: SeededRandom, application: Application) {
@@ -51,7 +51,7 @@ export class FrontWorker {
     ).end
   }
 
-  /** The session is over. */
+  /** Notifies the application and its client that the connection was lost. */
   disconnected(): void {
     if (this.#end !== undefined) this.#application.lost?.()
     this.#end?.()
@@ -83,7 +83,7 @@ export function clientOver(
         defer: callback => clock.defer(callback),
         setTimer: (ms, callback) => clock.setTimer(ms, callback),
       },
-      // Only an orderly close uses the thread.
+      // Only a graceful close uses the thread.
       thread: undefined as never,
       died,
     },

@@ -1,8 +1,7 @@
 /**
- * MeshClient: one logical user of a mesh. Each call goes to an engine, mostly to the owner of the id by some engine's view,
- * and waits there with limited patience. After a temporary refusal, an unsure answer or none, the same bytes go to another
- * engine, until there is a final answer. Some acknowledged calls are sent again later, as by a network that delivers old
- * packets.
+ * A simulated client of a mesh. It usually sends a call to the task's owner, according to a random node's view. After a
+ * retryable error or a timeout, it picks a node again and resends the same bytes, until it gets a final response. It
+ * also resends some acknowledged calls later, to simulate delayed duplicates.
  */
 
 import type { CallRequest } from '../../../src/model/wire/calls.ts'
@@ -21,11 +20,10 @@ interface ClientPorts {
   readonly random: Random
   readonly trace: Trace
   readonly history: MeshHistory
-  /** All nodes. */
   readonly nodes: readonly TaskNode[]
 }
 
-/** After these answers the effect is unknown, or there was none: the same bytes go to another engine. */
+/** Error codes after which the client retries, because the call had no effect or an unknown effect. */
 const ASKED_AGAIN = new Set([
   'NOT_OWNER',
   'NOT_DURABLE',
@@ -35,11 +33,11 @@ const ASKED_AGAIN = new Set([
   'STORE_FAILED',
   'TOO_MANY',
 ])
-/** After these the call may have been carried out. */
+/** Outcomes after which the call may or may not have been executed. */
 export const UNSURE = new Set(['NOT_DURABLE', 'CLOSED', 'ENGINE_STOPPED', 'STORE_FAILED', 'silence', 'lost'])
-/** Share of calls that go to the owner, if one is known. */
+/** Fraction of calls that are sent directly to the owner, if it is known. */
 const OWNER_SHARE = 0.8
-/** Mostly longer than an engine waits for copies before it answers NOT_DURABLE; some users wait less, ms. */
+/** Bounds for the call timeout. It may expire before or after the engine responds with NOT_DURABLE. */
 const PATIENCE_MS = [1500, 7000] as const
 const SLOWER_MAX = 8
 
@@ -52,7 +50,7 @@ interface Item {
 interface Request {
   readonly items: readonly Item[]
   readonly call: CallRequest | undefined
-  /** It was acknowledged, and comes again. */
+  /** Whether this is a duplicate of an acknowledged request. */
   readonly isRepeat: boolean
   sending: number
 }
@@ -64,16 +62,16 @@ export class MeshClient {
   readonly #callerBytes: Uint8Array
   readonly #process: SimulatedProcess
   readonly #links = new Map<number, EngineLink>()
-  /** Links that were replaced. */
+  /** Abandoned links, which stay open to receive late responses. */
   readonly #formerLinks: EngineLink[] = []
   readonly #open = new Set<Request>()
   readonly #repeatShare: number
-  /** Its nodes forward its calls; otherwise it has to find the owner. */
+  /** Whether nodes forward this client's calls. Otherwise, the client must find the owner itself. */
   readonly #isRouted: boolean
   #nextNumber = 0
-  /** Undefined: to be computed. */
+  /** Cached result of `#watermark()`. */
   #marked: number | undefined
-  /** The run is over: nothing is repeated any more. */
+  /** Set when the simulation ends, to stop all retries. */
   isOver = false
 
   constructor(number: number, ports: ClientPorts, repeatShare: number) {
@@ -86,14 +84,14 @@ export class MeshClient {
     this.#process = new SimulatedProcess(ports.clock, ports.trace)
   }
 
-  /** Calls without a final answer. */
+  /** Number of calls without a final response. */
   get openCount(): number {
     let count = 0
     for (const request of this.#open) if (!request.isRepeat) count++
     return count
   }
 
-  /** One call with these tasks, answered one by one. */
+  /** Schedules the tasks in one batch call. Each task gets its own result. */
   schedule(tasks: ReadonlyArray<{ readonly story: MeshStory; readonly spec: Spec }>): void {
     const items = tasks.map(({ story, spec }) => {
       const op = this.#op('schedule', story, spec, spec.madeAtWall)
@@ -106,12 +104,11 @@ export class MeshClient {
     this.#call(story, method, request => ({ method, ...request }))
   }
 
-  /** Gives the task's run a message; `value` is JSON. */
+  /** Sends a message to the task's run. `value` is JSON. */
   send(story: MeshStory, name: string, value: string): MeshOp {
     return this.#call(story, 'send', request => ({ method: 'send', ...request, name, value }))
   }
 
-  /** Closes the links that it gave up. */
   hangUp(): void {
     for (const link of this.#formerLinks.splice(0)) link.close()
   }
@@ -156,7 +153,7 @@ export class MeshClient {
   #send(request: Request): void {
     if (this.isOver) return
     const items = request.items.filter(item => !item.isDone)
-    // A late answer may have come just before the repetition.
+    // A late response may have completed the request just before this retry.
     if (items[0] === undefined) return
     const link = this.#linkFor(items[0].op.target)
     if (link === undefined) return this.#later(request, 300)
@@ -197,7 +194,7 @@ export class MeshClient {
     )
   }
 
-  /** All numbers below it have a final answer. */
+  /** Returns the lowest request number that has no final response. */
   #mark(): number {
     if (this.#marked !== undefined) return this.#marked
     let mark = this.#nextNumber
@@ -207,7 +204,7 @@ export class MeshClient {
     return mark
   }
 
-  /** Another engine than that of the abandoned call, if there is one. */
+  /** Picks a running node for the task and returns a link to it, replacing the link if it was abandoned. */
   #linkFor(id: string): EngineLink | undefined {
     const { nodes, history } = this.#ports
     const random = streamOf(this.#ports.random, id)
@@ -242,7 +239,7 @@ export class MeshClient {
       else this.#settled(request, item, code, reply.answer)
     }
     if (request.items.every(item => item.isDone)) return this.#finished(request)
-    // After a late answer the call has been sent again.
+    // A late response needs no retry, because the timeout has already caused one.
     if (sending !== request.sending || again === undefined) return
     this.#later(request, again === 'NOT_OWNER' ? 30 + 300 * random.float() : 200 + 800 * random.float())
   }
@@ -288,7 +285,7 @@ export class MeshClient {
     clock.setTimer(20_000 * random.float() ** 2, () => this.#send(repeat))
   }
 
-  /** Calls that were sent often wait longer. */
+  /** Schedules a retry, with a delay that grows with the number of transmissions. */
   #later(request: Request, ms: number): void {
     const waitMs = ms * Math.min(SLOWER_MAX, 1 + request.sending / 4)
     this.#ports.clock.setTimer(waitMs * (0.5 + this.#randomOf(request).float()), () => this.#send(request))

@@ -2,23 +2,25 @@
 
 import type { Op, Story } from '../../history.ts'
 
-/** An answer to one sending of a call. */
+/** The response to one transmission of a call. */
 interface Answer {
   readonly at: number
-  /** Where it was sent. */
+  /** The node to which the call was sent. */
   readonly node: number
-  /** created, replaced, exists, done, the code of an error, `silence`, or `lost`: the connection broke. */
+  /**
+   * `created`, `replaced`, `exists`, `done`, an error code, `silence` for a timeout, or `lost` for a broken connection.
+   */
   readonly code: string
 }
 
 export interface MeshOp extends Op {
-  /** The nodes forwarded it: which of them carried it out is not known. */
+  /** Whether nodes could forward the call, in which case the executing node is unknown. */
   readonly isRouted: boolean
-  /** Each sending, the first included. */
+  /** Every transmission, including the first. */
   readonly sends: { readonly at: number; readonly node: number }[]
-  /** All answers, also to later repetitions. */
+  /** All responses, including those to retries and duplicates. */
   readonly answers: Answer[]
 }
 
-/** In its attempts `client` is the node, and `boot` the life of that node's process. */
+/** A task's log in a mesh. In its attempts, `client` is the node number and `boot` is that node's incarnation. */
 export type MeshStory = Story<MeshOp>

@@ -1,6 +1,6 @@
 /**
- * MeshTasks: the users and workers of a mesh. It follows the nodes: a starting node gets its worker's session, and an ending
- * one loses it.
+ * Creates and controls all workloads, clients and workers of a mesh simulation. It connects a node's worker when the
+ * node starts, and disconnects it when the node exits.
  */
 
 import type { SeededRandom } from '../../seeded-random.ts'
@@ -37,19 +37,19 @@ interface MeshTasksPorts {
   readonly nodes: readonly TaskNode[]
 }
 
-/** Users that make tasks with steps. */
+/** Number of clients that create workflows. */
 const STEP_CLIENTS = 3
 const FLOW_CLIENTS = 2
-/** The limits let two or three runs a second through. */
+/** Minimum mean gap between flow-control tasks, whose limits allow only two or three runs per second. */
 const FLOW_GAP_MS_MIN = 800
-/** The mean time between two of these, in those between two calls: each makes several calls. */
+/** Workflows are created this many times less often than ordinary calls, because each makes several calls. */
 const STEP_GAPS = 12
-/** Beside other calls, drawn or recorded, the mean time between two audited tasks is at least this long. */
+/** Minimum mean gap between audited tasks when another workload also runs. */
 const AUDIT_GAP_MS_MIN = 1000
 
 export class MeshTasks {
   readonly #workload: { start(): void; stop(): void; cancelAll?(): void }
-  /** Also those that make tasks with steps. */
+  /** All clients, including those of the workflow and flow-control workloads. */
   readonly #clients: readonly MeshClient[]
   readonly #steps: StepWorkload | undefined
   readonly #sagas: SagaWorkload | undefined
@@ -138,7 +138,7 @@ export class MeshTasks {
         : new PlannedCalls(ports, users, plan.calls)
   }
 
-  /** The calls of users so far, for a repetition. */
+  /** The calls made so far, in a form that a scenario can replay. */
   get calls(): PlannedCall[] {
     return callsOf(
       this.#tasks,
@@ -146,12 +146,12 @@ export class MeshTasks {
     )
   }
 
-  /** Calls without a final answer. */
+  /** Number of calls without a final response. */
   get openCount(): number {
     return this.#clients.reduce((sum, client) => sum + client.openCount, this.#timing?.openCount ?? 0)
   }
 
-  /** A run with steps or an audited task has not finished. */
+  /** Whether any workflow or audited task is unfinished. */
   get isPending(): boolean {
     return [this.#steps, this.#sagas, this.#audit].some(workload => workload?.isPending)
   }
@@ -173,7 +173,7 @@ export class MeshTasks {
     this.#audit?.start()
   }
 
-  /** No new calls; earlier ones are repeated until they are answered. */
+  /** Stops making new calls. Pending calls are still retried. */
   calm(): void {
     this.#workload.stop()
     this.#steps?.stop()
@@ -183,7 +183,7 @@ export class MeshTasks {
     this.#audit?.stop()
   }
 
-  /** Cancels all future work of the users, and closes connections that they gave up. */
+  /** Cancels all future tasks, and closes abandoned connections. */
   cancelAll(): void {
     for (const client of this.#clients) client.hangUp()
     this.#workload.cancelAll?.()

@@ -1,6 +1,6 @@
 /**
- * MeshWorker: the worker of one node. It announces all handlers to each life of the node's engine. It lives in the engine's
- * process, as in an application that embeds Carillon, or in another one on the same machine.
+ * The worker of one mesh node. It registers all handlers with each incarnation of the node's engine. It runs either in
+ * the engine's process, as when Carillon is embedded, or in another process on the same machine.
  */
 
 import type { Random } from '../../../src/ports/random.ts'
@@ -33,10 +33,10 @@ export class MeshWorker {
   readonly #node: TaskNode
   readonly #ports: MeshWorkerPorts
   readonly #worker: SimulatedWorker
-  /** Others in the same process. */
+  /** Workers with real handlers that share this worker's process. */
   readonly #applications: readonly FrontWorker[]
   #process: SimulatedProcess
-  /** Lost, and not allowed to come back yet. */
+  /** Whether a fault currently prevents the worker from reconnecting. */
   #isHeld = false
   #lagMs = 0
 
@@ -74,7 +74,7 @@ export class MeshWorker {
     )
   }
 
-  /** The node's engine takes connections, or the worker may come back. */
+  /** Connects to the node's engine, if it is ready and no fault prevents it. */
   connect(): void {
     if (this.#isHeld || this.#worker.channel !== undefined) return
     const channel = this.#node.attach(this.#process, true)
@@ -87,7 +87,7 @@ export class MeshWorker {
       event: () => {},
       closed: () => {
         this.#disconnected()
-        // The next life of its node may have started before this was known.
+        // The node may have restarted before the worker noticed the disconnect.
         this.connect()
       },
     })
@@ -95,8 +95,8 @@ export class MeshWorker {
   }
 
   /**
-   * The node's process has ended; with `powerCut` its machine has. A worker in another process learns that from its
-   * connection, after the messages on their way: runs that were handed out a moment before.
+   * Called when the node's process exits. A worker in another process survives unless the power failed. It receives any
+   * runs still in transit, and then sees its connection close.
    */
   nodeEnded(powerCut: boolean): void {
     if (!this.isEmbedded && !powerCut) return
@@ -108,13 +108,13 @@ export class MeshWorker {
     if (this.isEmbedded) this.#process.stop(paused)
   }
 
-  /** It shares the machine, which is too busy. */
+  /** Delays the worker's events, because it shares the node's overloaded machine. */
   lag(ms: number): void {
     this.#lagMs = ms
     this.#process.lag(ms)
   }
 
-  /** Closes its session while attempts run; with `dies` its process ends, too. The returned function lets it come back. */
+  /** Disconnects the worker, and kills it if `dies` is true. Returns a function that reconnects it. */
   lose(dies: boolean): () => void {
     this.#ports.tasks.workerLosses.push({ at: this.#ports.clock.monotonic(), node: this.#node.number })
     this.#isHeld = true

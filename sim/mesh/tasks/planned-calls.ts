@@ -1,9 +1,9 @@
 /**
- * PlannedCalls: the calls of users from a scenario instead of a draw. Instants count from the start of the clients, and
- * those of a schedule from its call, so that they mean the same in a mesh that is founded sooner.
+ * Replays the calls listed in a scenario instead of generating them. Call times are relative to the start of the
+ * clients, and schedule times are relative to their call. They therefore do not depend on how long the bootstrap takes.
  *
- * The rule of the workload holds, without which the checkers could not say what must have happened: a change of a task waits
- * for the answer to the call before. A call whose turn comes too early is left out.
+ * As in the random workload, calls for one task must be sequential, so that the checkers can derive the expected state.
+ * A call is skipped if the previous call has no response yet.
  */
 
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
@@ -16,11 +16,11 @@ import type { MeshOp, MeshStory } from './mesh-op.ts'
 import type { TaskHistory } from './task-history.ts'
 
 export interface PlannedCall {
-  /** After the start of the clients. */
+  /** Time of the call, relative to the start of the clients. */
   readonly atMs: number
   readonly client: number
   readonly method: Method
-  /** One task, or with `schedule` any number. */
+  /** The target task. A `schedule` call may have several. */
   readonly tasks: readonly PlannedTask[]
 }
 
@@ -30,15 +30,15 @@ interface PlannedTask {
   readonly spec?: PlannedSpec | undefined
 }
 
-/** Missing fields are those of a quick task that is due at once. */
+/** A task definition in a scenario. The defaults describe a quick task that is due immediately. */
 export interface PlannedSpec {
-  /** Once, this long after the call. */
+  /** Runs the task once, this long after the call. */
   readonly inMs?: number | undefined
-  /** By a calendar. */
+  /** Runs the task on a cron schedule. */
   readonly cron?: Pick<CronSchedule, 'pattern' | 'tz' | 'dst'> | undefined
-  /** Recurring at this interval. */
+  /** Runs the task at this interval. */
   readonly everyMs?: number | undefined
-  /** The phase of that, after the call. */
+  /** The interval's anchor, relative to the time of the call. */
   readonly anchorInMs?: number | undefined
   readonly max?: number | undefined
   readonly handler?: string | undefined
@@ -46,11 +46,11 @@ export interface PlannedSpec {
   readonly policy?: Partial<Policy> | undefined
   readonly payload?: string | undefined
   readonly isGenerated?: boolean | undefined
-  /** Several callers may ask for it under this id, and the first one creates it. */
+  /** If set, the ID acts as a deduplication key with this TTL, and only the first caller creates the task. */
   readonly keyTtlMs?: number | undefined
 }
 
-/** More attempts than a run can lose: only two processes that die under it may end it early. */
+/** A retry policy that never runs out in a simulation. A run can still fail as poison. */
 export const LASTING_RETRY: RetryPolicy = {
   kind: 'fixed',
   baseMs: 500,
@@ -108,13 +108,13 @@ export class PlannedCalls {
   }
 }
 
-/** The last call about it has an answer, and its effect is known. */
+/** Whether the task's latest call has a response and a known effect. */
 export function isAnswered(story: MeshStory): boolean {
   const last = story.ops.at(-1)
   return last !== undefined && last.ackAt !== undefined && !last.unknown
 }
 
-/** The calls of a history, in order; `callers` are those of the clients, by number. */
+/** Converts a history to replayable calls. `callers` lists the clients' caller IDs by client number. */
 export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly string[]): PlannedCall[] {
   const ops = [...stories.values()].flatMap(({ ops, loose }) => ops.map(op => ({ op, loose })))
   ops.sort((a, b) => a.op.sentAt - b.op.sentAt || a.op.n - b.op.n)
@@ -122,11 +122,11 @@ export function callsOf({ stories, beganAt }: TaskHistory, callers: readonly str
   for (const { op, loose } of ops) {
     const [atMs, client] = [op.sentAt - beganAt, callers.indexOf(op.caller)]
     const { method, target: id } = op
-    // Messages are drawn again with their tasks.
+    // Skip workflow messages, because the step workload generates them again.
     if (method === 'send') continue
     const task = op.spec === undefined ? { id } : { id, spec: plannedOf(op, op.spec, loose) }
     const last = calls.at(-1)
-    // The tasks of one call were sent at one instant.
+    // Tasks that one client scheduled at the same time belong to one batch call.
     const isSame = last?.atMs === atMs && last.client === client && last.method === method
     if (isSame && method === 'schedule') last.tasks.push(task)
     else calls.push({ atMs, client, method, tasks: [task] })

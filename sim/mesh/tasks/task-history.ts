@@ -1,8 +1,8 @@
 /**
- * TaskHistory: the observations of a mesh's clients and handlers: each call with all its answers, each attempt with its
- * node, and a last look at the stores. Together with the faults (MeshHistory) the checkers of tasks know nothing else.
+ * What the clients and handlers of a mesh observed: every call with its responses, every attempt with its node, and a
+ * final inspection of the replicas. The task checkers use only this and the faults in MeshHistory.
  *
- * Instants named `at` are on the monotonic clock; those with `wall` in their names are epoch ms.
+ * Times named `at` are on the monotonic clock. Times with `wall` in their names are epoch milliseconds.
  */
 
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
@@ -23,21 +23,21 @@ export interface Inspection extends RangeInspection {
   readonly range: number
 }
 
-/** The end of a run, as the node that acts for its task told its users: it counts. */
+/** A run's outcome, as the task's owner reported it in an event. */
 interface AcceptedEnd extends Pick<RunView, 'state' | 'result'> {
   readonly at: number
   readonly node: number
   readonly runId: string
 }
 
-/** A change of a node's wall clock: from `at` on it shows the true time plus so many ms. */
+/** A change of a node's wall clock. From `at` onwards, the clock shows the true time plus `ms`. */
 interface Skew {
   readonly at: number
   readonly node: number
   readonly ms: number
 }
 
-/** The entries of a node's collections at the end of an hour, when users had nothing open. */
+/** A node's collection sizes, sampled in the idle period at the end of an hour. */
 export interface Hour {
   readonly at: number
   readonly node: number
@@ -47,40 +47,40 @@ export interface Hour {
 
 export class TaskHistory {
   readonly stories = new Map<string, MeshStory>()
-  /** Connections of workers that were lost while the engine lived. */
+  /** Worker connections that were lost while the engine was running. */
   readonly workerLosses: { readonly at: number; readonly node: number }[] = []
   readonly skews: Skew[] = []
-  /** Only where there are strict tasks. */
+  /** Outcomes reported by events. They are recorded only in simulations with strict tasks. */
   readonly accepted: AcceptedEnd[] = []
-  /** Old zone data of some nodes, and until when they had them. */
+  /** The outdated time zone rules that some nodes used, and until when. */
   readonly oldRules: { readonly rule: OldRule; to: number }[] = []
   /** The true wall clock minus the monotonic clock. */
   readonly wallOffset: number
-  /** From when on clients made calls. */
+  /** When the clients started making calls. */
   beganAt = Number.POSITIVE_INFINITY
-  /** The last look at all ranges of all running nodes; empty: the engines do not report them. */
+  /** The latest inspection of every range on every running node. */
   inspections: readonly Inspection[] = []
-  /** Undefined: no handler has steps. */
+  /** The history of the workflow workload, if it is enabled. */
   steps: StepHistory | undefined
-  /** Undefined: no handler has limits, and no task is in order. */
+  /** The history of the flow-control workload, if it is enabled. */
   flow: FlowHistory | undefined
   audit: AuditHistory | undefined
   timing: TimingHistory | undefined
-  /** At the end, as a user gets them from one node; undefined: none answered. */
+  /** The run history as read from one node at the end, or undefined if the read failed. */
   pastRuns: readonly RunView[] | undefined
-  /** Of some runs that handlers had, by their ids. */
+  /** The results of `explain` for a sample of runs, by run ID. */
   explanations: ReadonlyMap<string, Explanation> = new Map()
-  /** When a look showed that all ranges had converged; undefined: none did. */
+  /** When all ranges were found to have converged, if ever. */
   convergedAt: number | undefined
   /** The ranges that had not converged in time, with the reasons. */
   apart: ReadonlyMap<number, string> = new Map()
-  /** The same for the time after the end of the faults, while users went on; only for a rush. */
+  /** In rush mixes, the ranges that did not converge in time while calls continued. */
   behind: ReadonlyMap<number, string> = new Map()
-  /** The open work of each node once all was at rest: measured twice, some time apart. */
+  /** Two resource samples per node, taken some time apart after the mesh became idle. */
   readonly gauges: Gauge[] = []
-  /** For each hour and each running node; only in runs of hours. */
+  /** Hourly samples of each running node, in multi-hour simulations. */
   readonly hours: Hour[] = []
-  /** From when on there was nothing left to do but to converge. */
+  /** When the calls had finished and the membership views had settled. */
   settledAt: number | undefined
 
   constructor(wallOffset: number) {
@@ -91,30 +91,33 @@ export class TaskHistory {
     return storyIn(this.stories, id, loose)
   }
 
-  /** The true monotonic instant of a wall instant. */
+  /** Converts true wall-clock time to monotonic time. */
   atOf(wall: number): number {
     return wall - this.wallOffset
   }
 
-  /** When the clock with this skew was set again; undefined: it was not. */
+  /** Returns when the skew at index `at` was superseded, or undefined if it never was. */
   skewEnd(at: number): number | undefined {
     const node = this.skews[at]?.node
     return this.skews.find((each, i) => i > at && each.node === node)?.at
   }
 
-  /** The time on the clock of a node. */
+  /** Returns a node's wall-clock reading at the monotonic time `at`. */
   wallOf(node: number, at: number): number {
     const last = this.skews.findLast(skew => skew.node === node && skew.at <= at)
     return at + this.wallOffset + (last?.ms ?? 0)
   }
 
-  /** The earliest wall time by which a node may have acted in the span. */
+  /** Returns a lower bound on all nodes' wall-clock readings in the interval. */
   lowestWall(since: number, until: number): number {
     const shown = this.skews.filter((skew, i) => skew.at <= until && (this.skewEnd(i) ?? until) >= since)
     return since + this.wallOffset + Math.min(0, ...shown.map(({ ms }) => ms))
   }
 
-  /** The latest wall time by which a node may have acted, up to `at`: its own, or that of one it took over from. */
+  /**
+   * Returns an upper bound on all nodes' wall-clock readings up to `at`. A new owner can inherit such a time from its
+   * predecessor.
+   */
   highestWall(at: number): number {
     const shown = this.skews.filter(skew => skew.at <= at).map(({ ms }) => ms)
     return at + this.wallOffset + Math.max(0, ...shown)

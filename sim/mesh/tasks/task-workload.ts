@@ -1,6 +1,6 @@
 /**
- * TaskWorkload: the calls of a mesh's users, all drawn from the seed. Calls about one id wait for each other's answers, so
- * that the history shows what must have happened; only keyed tasks, which several users ask for, are loose.
+ * The default random workload of a mesh. Calls for one task ID are sequential, so that the checkers can derive the
+ * expected state. Only tasks with a deduplication key get concurrent calls.
  */
 
 import { hash32 } from '../../../src/lib/hash.ts'
@@ -19,31 +19,31 @@ import type { TaskHistory } from './task-history.ts'
 
 export interface TaskPlan {
   readonly clients: number
-  /** Mean time between two calls of all users, ms. */
+  /** Mean time between two calls, across all clients. */
   readonly gapMs: number
-  /** The most recurring tasks at a time. */
+  /** Maximum number of recurring tasks at a time. */
   readonly recurringMax: number
-  /** Share of acknowledged calls that come again later. */
+  /** Fraction of acknowledged calls that are sent again later. */
   readonly repeatShare: number
-  /** Share of workers in the process of their engine. */
+  /** Fraction of workers that run in their engine's process. */
   readonly embeddedShare: number
-  /** These calls, instead of drawn ones. */
+  /** Explicit calls that replace the random ones. */
   readonly calls?: readonly PlannedCall[] | undefined
-  /** Some handlers hang until they are aborted, and some always fail. */
+  /** Whether some handlers hang until they are aborted, or throw fatal errors. */
   readonly isBad?: boolean | undefined
-  /** There are also tasks whose handlers have steps. */
+  /** Whether to add the workflow workload. */
   readonly hasSteps?: boolean | undefined
-  /** With steps: there are also runs that are cancelled, and child tasks that are retried. */
+  /** Whether to add cancelled workflows and retried child tasks. Requires `hasSteps`. */
   readonly hasSagas?: boolean | undefined
-  /** There are also handlers with limits, and tasks in order. */
+  /** Whether to add handlers with limits, and ordered tasks. */
   readonly hasFlow?: boolean | undefined
-  /** There are freezes, backfills, and tasks with `when`. */
+  /** Whether to add freezes, skips, backfills and tasks with `when`. */
   readonly hasTiming?: boolean | undefined
-  /** Every second task is exactly-once or at-most-once. */
+  /** Whether half of the tasks are exactly-once or at-most-once. */
   readonly hasStrict?: boolean | undefined
-  /** There are also users of the public API who record every response (sim/mesh/audit). */
+  /** Whether to add the audit workload (sim/mesh/audit). */
   readonly hasAudit?: boolean | undefined
-  /** The run takes place in such a night, and most recurring tasks have a calendar. */
+  /** The daylight saving transition to simulate. If it is set, most recurring tasks use cron schedules. */
   readonly night?: Night | undefined
 }
 
@@ -61,7 +61,7 @@ export class TaskWorkload {
   readonly #clients: readonly MeshClient[]
   readonly #plan: TaskPlan
   readonly #arrivals: Arrivals
-  /** Stories with ids chosen by users. */
+  /** Tasks with explicit IDs. The workload changes only these. */
   readonly #named: MeshStory[] = []
   #serial = 0
 
@@ -80,7 +80,7 @@ export class TaskWorkload {
     this.#arrivals.stop()
   }
 
-  /** Cancels all future tasks, and those that wait to be resumed. */
+  /** Cancels all future, recurring and paused tasks. */
   cancelAll(): void {
     const now = this.#ports.clock.now()
     for (const story of this.#ports.tasks.stories.values()) {
@@ -108,7 +108,7 @@ export class TaskWorkload {
     client.schedule([this.#once(`m.${Buffer.from(this.#ports.random.bytes(9)).toString('hex')}`)])
   }
 
-  /** Under generated ids, which share ranges in groups. */
+  /** Schedules a batch with IDs from the real generator, which places groups of IDs in the same range. */
   #bulk(client: MeshClient, count: number): void {
     const { clock, random } = this.#ports
     const ids = new IdGenerator(random.bytes(9), () => clock.now())
@@ -128,7 +128,10 @@ export class TaskWorkload {
     return story
   }
 
-  /** The library makes the id from the key: several users ask for the same. */
+  /**
+   * Schedules a task with a deduplication key, which determines its ID. The key space is small, so that callers
+   * collide.
+   */
   #keyed(client: MeshClient): void {
     const story = this.#ports.tasks.story(`key-${this.#below(KEYS)}`, true)
     const at = this.#ports.clock.now() + this.#below(15_000)
@@ -143,7 +146,7 @@ export class TaskWorkload {
     client.schedule([{ story, spec: this.#spec(story.id, this.#recurrence()) }])
   }
 
-  /** A one-shot, and a cancel near its instant. */
+  /** Schedules a one-off task, and cancels it close to its due time. */
   #raced(client: MeshClient): void {
     const inMs = 1500 + this.#below(5000)
     const story = this.#create(client, this.#ports.clock.now() + inMs)
@@ -167,13 +170,13 @@ export class TaskWorkload {
     else if (dice < 0.56) client.change('trigger', story)
     else if (dice < 0.62) client.change('retry', story)
     else {
-      // It replaces an existing task, or begins a new life of an ended one.
+      // This replaces the task, or starts a new generation if it has finished.
       const schedule: Schedule = recurs(story) ? this.#recurrence() : { kind: 'at', at: this.#instant() }
       client.schedule([{ story, spec: this.#spec(story.id, schedule) }])
     }
   }
 
-  // --- draws
+  // --- random values
 
   #newStory(): MeshStory {
     const story = this.#ports.tasks.story(`task-${this.#serial++}`)
@@ -181,7 +184,7 @@ export class TaskWorkload {
     return story
   }
 
-  /** Now, soon, later, or long after the end of the run. */
+  /** Picks a due time: now, soon, later, or after the simulation's end. */
   #instant(): number {
     const now = this.#ports.clock.now()
     const dice = this.#float()
@@ -237,7 +240,7 @@ export class TaskWorkload {
     }
   }
 
-  /** A hanging handler has a timeout, or it would be under way for ever. */
+  /** Picks a handler that may hang or fail fatally. A hanging handler gets a timeout, so that its attempt ends. */
   #badHandler(): [string, Conduct, number] {
     const known = this.#handler()
     const dice = this.#float()
@@ -268,7 +271,7 @@ export class TaskWorkload {
   }
 }
 
-/** By its id: a task keeps its guarantee for as long as it lives. */
+/** Derives the guarantee from the ID, because a task's guarantee cannot change when it is replaced. */
 function strictness(id: string): Partial<Policy> {
   const kind = hash32(id) % 4
   if (kind < 2) return {}

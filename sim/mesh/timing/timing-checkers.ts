@@ -1,4 +1,6 @@
-/** What the manual promises of a freeze, a skip, a backfill and `when`, by what handlers saw. */
+/**
+ * Checks the documented guarantees of freezes, skips, backfills and `when` against the recorded handler invocations.
+ */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
@@ -11,11 +13,12 @@ import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { Gate, TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
 
-/** What was due later than this before the end need not have run. */
+/** Work that becomes due within this time of the simulation's end need not have run. */
 const TAIL_MS = 25_000
 
 /**
- * From the answer of a freeze until its thaw no handler is entered, whatever is cut off, restarts or joins; and after the last thaw runs go on.
+ * No handler starts between a confirmed freeze and its thaw, despite partitions, restarts and joins. Runs resume after
+ * the last thaw.
  *
  * Exception: a node restarted on a disk from before the freeze, and cannot reach the others.
  */
@@ -39,9 +42,10 @@ export const freeze: MeshChecker = {
 }
 
 /**
- * From the answer to a skip on its instant does not begin, whoever owns the task by then and whatever is deployed; and the task goes on, unless a run of it was set aside.
+ * An occurrence never starts after its skip was acknowledged, even after a failover or deploy. The task keeps running,
+ * unless one of its runs failed as poison.
  *
- * Exception, but not for a strict task: a node that is partitioned from the others may not have received the skip yet.
+ * Exception for at-least-once tasks: a partitioned node may not have received the skip yet.
  */
 export const skip: MeshChecker = {
   name: 'skip',
@@ -64,11 +68,11 @@ export const skip: MeshChecker = {
 }
 
 /**
- * Each instant that was answered completes, and no other one runs. It begins once, after the older ones of its call, and beside fewer others than
- * were allowed.
+ * Every acknowledged backfill occurrence completes, and no unrequested occurrence runs. Occurrences start once, oldest
+ * first, and within the backfill's concurrency limit.
  *
- * Exceptions: an attempt is repeated after a crash or partition, and a run may fail as poison. Both sides of a partition may backfill an
- * at-least-once task, each with its own order and concurrency.
+ * Exceptions: an attempt is repeated after a crash or partition, and a run may fail as poison. Both sides of a
+ * partition may backfill an at-least-once task, each with its own order and concurrency.
  */
 export const backfill: MeshChecker = {
   name: 'backfill',
@@ -93,7 +97,7 @@ export const backfill: MeshChecker = {
           fail(`instant ${missing} of ${task}, answered at ${seconds(made?.at ?? 0)}, has not completed`)
         const firsts = (made?.fresh ?? []).flatMap(at => byInstant.get(at)?.[0] ?? [])
         for (const [i, entry] of firsts.entries()) {
-          // Those with a turn may begin in any order.
+          // Occurrences that hold concurrency slots at the same time may start in any order.
           const passed = firsts.slice(0, i).filter(({ at }) => at > entry.at)
           if (
             passed.length >= concurrency &&
@@ -119,10 +123,11 @@ export const backfill: MeshChecker = {
 }
 
 /**
- * A run begins only after a completion of each awaited task that no earlier run has taken; and once each has completed since the last run began,
- * another one does.
+ * Each run of a `when` task consumes a new completion of every task that it depends on. Once all of those have
+ * completed again, another run must start.
  *
- * Exceptions: an attempt is repeated after a crash or partition. Both sides of a partition may open a run of an at-least-once task.
+ * Exceptions: an attempt is repeated after a crash or partition. Both sides of a partition may create a run of an
+ * at-least-once task.
  */
 export const when: MeshChecker = {
   name: 'when',
@@ -140,7 +145,10 @@ export const when: MeshChecker = {
   },
 }
 
-/** A release runs once if the completion of its check counts, and never otherwise. No fault is an excuse. */
+/**
+ * The dependent `release` task must run once if the completion of `check` is committed, and never otherwise. No fault
+ * is an exemption.
+ */
 function* wrongReleases(
   history: MeshHistory,
   seen: TimingHistory,
@@ -204,7 +212,7 @@ function* wrongOf(
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
 }
 
-/** `entries`: those of one run. */
+/** Reports unexplained duplicates among the invocations of one run. */
 function* repeated(history: MeshHistory, entries: readonly TimedEntry[]): Iterable<string> {
   yield* repeatedStrict(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
@@ -213,7 +221,7 @@ function* repeated(history: MeshHistory, entries: readonly TimedEntry[]): Iterab
     const reason =
       reasonToRepeat(history, { node, since, settledAt, until: again.at }) ??
       reasonForTwo(history, [node, again.node], since, again.at) ??
-      // Its owner may have been another node than that of its handler.
+      // Consider every crash, because the owner may not be the node that ran the handler.
       (history.ends.some(({ at }) => at >= since - 1000 && at <= settledAt) ? 'crash' : undefined)
     history.count(`begun again: ${reason ?? 'no reason'}`)
     if (reason === undefined) yield `${told(again)}, after ${told(entries[i])}`
@@ -264,7 +272,7 @@ function hasOldDisk(history: MeshHistory, { at }: TimedEntry, frozenAt: number):
   )
 }
 
-/** Work that was due at this time must have happened before the end of the simulation. */
+/** Whether work that was due at `dueAt` must have happened before the end of the simulation. */
 function isOverdue(history: MeshHistory, dueAt: number): boolean {
   return Math.max(dueAt, clockCaughtUpAt(history)) < history.endedAt - TAIL_MS
 }

@@ -1,4 +1,7 @@
-/** What the users of freezes, skips, backfills and `when` were told, and what their handlers did: the judges of these know no more. */
+/**
+ * Records the responses and handler invocations of the timing workload (freezes, skips, backfills and `when`) for its
+ * checkers.
+ */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Application } from '../tasks/front-worker.ts'
@@ -7,26 +10,28 @@ export const TIMED_HANDLER = 'timed'
 
 export interface TimedPayload {
   readonly ms: number
-  /** It sleeps for so long in a step first, ms. */
+  /** Duration of a durable sleep at the start of the handler. */
   readonly sleepMs?: number | undefined
 }
 
-/** The handler was entered: also once more, after its sleep. Instants are on the monotonic clock. */
+/**
+ * One handler invocation. A replay after a durable sleep counts as another. `at` and `completedAt` are monotonic times.
+ */
 export interface TimedEntry {
   readonly task: string
   readonly run: string
-  /** Epoch ms. */
+  /** The run's scheduled time in epoch ms. */
   readonly instant: number
   readonly isBackfill: boolean
   /** Only attempts of strict tasks have a fence. */
   readonly fence: string | undefined
   readonly node: number
   readonly at: number
-  /** Infinity: it has not completed. */
+  /** When the handler returned, or Infinity if it has not. */
   completedAt: number
 }
 
-/** From the answer that nothing runs until the thaw was asked for. */
+/** The interval from the confirmation of a freeze to the request to thaw. */
 export interface Stillness {
   readonly from: number
   to: number
@@ -35,23 +40,23 @@ export interface Stillness {
 export interface AskedBackfill {
   readonly task: string
   readonly concurrency: number
-  /** Epoch ms, both included. */
+  /** The inclusive bounds of the backfill, in epoch ms. */
   readonly since: number
   readonly until: number
-  /** Undefined: it was not answered. */
+  /** The response, if there was one: its time, all occurrences, and the newly created ones. */
   made?: { readonly at: number; readonly all: readonly number[]; readonly fresh: readonly number[] }
 }
 
-/** An instant of which a user was told that it is skipped. */
+/** A skip that was acknowledged to its caller. */
 export interface AnsweredSkip {
   readonly task: string
   readonly isStrict: boolean
-  /** Epoch ms. */
+  /** The skipped occurrence in epoch ms. */
   readonly instant: number
   readonly answeredAt: number
 }
 
-/** A task with `when`, from the answer to its schedule until its cancel was asked for. */
+/** A task with `when`. It is active from the acknowledgement of its creation until its cancellation is requested. */
 export interface Waiter {
   readonly id: string
   readonly all: readonly string[]
@@ -68,7 +73,7 @@ export interface Gate {
 }
 
 export class TimingHistory {
-  /** In the order of their instants. */
+  /** All invocations in chronological order. */
   readonly entries: TimedEntry[] = []
   readonly stillnesses: Stillness[] = []
   readonly gates: Gate[] = []
@@ -80,7 +85,7 @@ export class TimingHistory {
     return this.entries.filter(entry => entry.task === task)
   }
 
-  /** The first entry of each run of the task. */
+  /** Returns the first invocation of each of the task's runs. */
   runsOf(task: string): TimedEntry[] {
     return [...Map.groupBy(this.of(task), ({ run }) => run).values()].map(([first]) => first as TimedEntry)
   }

@@ -1,4 +1,4 @@
-/** Known bugs of freezes, skips, backfills and `when`: each of their judges finds some. */
+/** Mutants of freezes, skips, backfills and `when`. Each timing checker must detect at least one. */
 
 import type { Execution } from '../../../src/engine/assembly/execution.ts'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
@@ -11,7 +11,7 @@ import type { FreezeProgress } from '../../../src/model/task/freeze.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patched } from '../../mutants/patched.ts'
 
-/** A single node shows these. */
+/** Mutants that a one-node mesh can expose. */
 export const TIMING_MUTANTS: readonly Mutant[] = [
   patched(
     'freeze-forgotten',
@@ -19,7 +19,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     Freeze.prototype,
     'start',
     () => () => Promise.resolve(),
-    // Most of its faults are restarts.
+    // This mix restarts nodes often.
     'timing-lone',
   ),
   patched(
@@ -93,7 +93,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   ),
 ]
 
-/** It takes a mesh. */
+/** Only a mesh with several nodes can expose this mutant. */
 export const SILENCE_AS_CONSENT: Mutant = patched(
   'silence-as-consent',
   'a freeze is confirmed though a node has not answered',
@@ -107,7 +107,7 @@ export const SILENCE_AS_CONSENT: Mutant = patched(
   'timing-partition',
 )
 
-/** Needs a partition that isolates the owner of a running strict task. */
+/** Exposing this mutant needs a partition that isolates the owner of a running strict task. */
 export const UNCOMMITTED_COMPLETION: Mutant = patched(
   'when-before-commit',
   'a strict completion triggers its `when` tasks even if the completion is never committed',

@@ -1,6 +1,6 @@
 /**
- * TimingUser: one user of the timing workload, with its own random stream. Each call uses a new client of the shipped library at a random
- * node, as a command does.
+ * One user of the timing workload, with its own random stream. Like a CLI command, each call connects a new real client
+ * to a random node.
  */
 
 import { BaseClient } from '../../../src/api/base-client.ts'
@@ -57,7 +57,7 @@ export class TimingUser {
     }
   }
 
-  /** Undefined: it was refused, or not answered in time. */
+  /** Makes one call. Resolves with undefined if the call is rejected or times out. */
   async call<T>(act: (client: BaseClient) => Promise<T>, patienceMs = PATIENCE_MS): Promise<T | undefined> {
     const { nodes, history } = this.#ports
     const { random } = this

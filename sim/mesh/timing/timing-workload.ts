@@ -1,6 +1,6 @@
 /**
- * TimingWorkload: users who freeze the mesh, skip, backfill, and let tasks wait for others, all at the same time. Each call is a process of its own with
- * the shipped library, at any node, as a command is; one without an answer is repeated at another node.
+ * Concurrent users who freeze the mesh, skip occurrences, backfill and create task dependencies. Each call uses a new
+ * real client on a random node. Calls without a response are retried.
  */
 
 import type { BaseClient } from '../../../src/api/base-client.ts'
@@ -27,10 +27,10 @@ interface WorkloadPorts {
 const HOUR_MS = 3_600_000
 const SKIPPED_EVERY_MS = 2000
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
-/** Users of `when` at a time, and the runs that each wants of its task. */
+/** Number of concurrent users of `when`. Each runs its dependent task `ROUNDS` times. */
 const WAITERS = 3
 const ROUNDS = 3
-/** Checks per round. Several are needed for a partition to isolate the owner of one. */
+/** Number of `check` tasks per round. With several, a partition is likely to isolate the owner of one. */
 const GATES = 5
 const CHECK_MS = 4000
 
@@ -38,7 +38,7 @@ export class TimingWorkload {
   readonly #ports: WorkloadPorts
   readonly #process: SimulatedProcess
   #isCalm = false
-  /** The mesh may be frozen, or a backfill is not answered. */
+  /** Number of freezes that are not thawed yet, plus backfill calls without a response. */
   openCount = 0
 
   constructor(ports: WorkloadPorts) {
@@ -88,14 +88,17 @@ export class TimingWorkload {
       await thaw()
       this.openCount--
     }
-    // One that was given up may have come after its thaw.
+    // A freeze call that timed out may take effect after its thaw, so keep checking.
     for (;;) {
       if ((await user.until(client => client.frozen())).freeze !== null) await thaw()
       await user.pause(3000, 3000)
     }
   }
 
-  /** Skips lie so far ahead that owners change before they come, and what an owner finds missed it makes up for. */
+  /**
+   * Skips occurrences far enough ahead that the owner may change first. With `misfire: 'all'`, a lost skip always
+   * causes a run.
+   */
   async #skips(task: string, guarantee: TaskOptions['guarantee']): Promise<void> {
     const { clock, seen } = this.#ports
     const user = this.#user(task)
@@ -120,14 +123,14 @@ export class TimingWorkload {
     await user.until(client => client.schedule({ ...user.task(task, guarantee), every: HOUR_MS }))
     const origin = Math.floor(clock.now() / HOUR_MS) * HOUR_MS - 10_000 * HOUR_MS
     for (let round = 0; !this.#isCalm; round++) {
-      // Most ranges overlap earlier ones.
+      // Most backfill intervals overlap earlier ones.
       const since = origin + below(random, 4 * round + 1) * HOUR_MS
       const asked: AskedBackfill = { task, concurrency, since, until: since + below(random, 10) * HOUR_MS }
       seen.backfills.push(asked)
       const backfill = (client: BaseClient) =>
         client.backfill(task, { since, until: asked.until, concurrency })
       this.openCount++
-      // The command is killed half way.
+      // Simulate a command that is killed before it finishes.
       if (random.float() < 0.3) await user.call(backfill, random.float() * 10)
       const { instants } = await user.until(backfill)
       this.openCount--
@@ -137,7 +140,7 @@ export class TimingWorkload {
     }
   }
 
-  /** Each awaited task completes once in a round, so each completion is needed, and one that is lost stops this user for good. */
+  /** Exercises `when`. Each dependency completes once per round, so a lost completion blocks this user permanently. */
   async #waiters(number: number): Promise<void> {
     const { clock, seen } = this.#ports
     const user = this.#user(`waiter-${number}`)
@@ -174,7 +177,7 @@ export class TimingWorkload {
     }
   }
 
-  /** Cancels exactly-once checks around their completion, while a release waits for each check. */
+  /** Cancels exactly-once `check` tasks around the time of their completion, while a `release` task depends on each. */
   async #gates(): Promise<void> {
     const { seen } = this.#ports
     const user = this.#user('gates')
@@ -215,7 +218,7 @@ function notFound(error: unknown): false {
   throw error
 }
 
-/** The instant has come while the call was under way, or by the clock of the owner. */
+/** Ignores the error for an occurrence that had already passed on the owner's clock when the call arrived. */
 function isPast(error: unknown): undefined {
   if (isCarillonError(error, 'INVALID') && error.message.includes('that time is in the past'))
     return undefined
