@@ -33,7 +33,7 @@ function statusOf(fields: object = {}): StatusView {
 
 const observed = (fields?: object): Observed => ({ status: statusOf(fields), node: 'node-b', totals, now })
 
-/** What one look finds; then all of it counts as told. */
+/** Returns the incidents of one check and marks them as reported. */
 function look(fields?: object, alert: object = {}): Incident[] {
   const seen = observed(fields)
   const incidents = rules.incidents({ ...DEFAULT_ALERT, ...alert }, seen)
@@ -43,7 +43,7 @@ function look(fields?: object, alert: object = {}): Incident[] {
 
 const task = (id: string, handler: string, recurring = false) => ({ id, handler, recurring })
 
-test('recurring tasks that fail are told apart, and others by their handler', () => {
+test('failures are grouped by task for recurring tasks, and by handler otherwise', () => {
   rules.failed(task('backup', 'command', true), 1, 'disk full')
   rules.failed(task('report', 'command', true), 1, 'no host')
   for (let i = 0; i < 50; i++) rules.failed(task(`order-${i}`, 'mail'), 5, 'refused')
@@ -51,7 +51,7 @@ test('recurring tasks that fail are told apart, and others by their handler', ()
   expect(look()).toEqual([])
 })
 
-test('an alert for some handlers leaves those of others, and kinds that it does not name', () => {
+test('an alert ignores handlers and incident kinds that it does not list', () => {
   rules.failed(task('1', 'mail'), 1, '')
   rules.failed(task('2', 'report'), 1, '')
   expect(look({ takesWork: false }, { handlers: ['mail'], on: ['failed'] })).toMatchObject([
@@ -59,7 +59,7 @@ test('an alert for some handlers leaves those of others, and kinds that it does 
   ])
 })
 
-test('runs that began late count from one look to the next, but not while a node catches up', () => {
+test('late runs are counted per check, except while the node catches up after startup', () => {
   totals.of('mail').lag.record(90_000)
   expect(look()).toMatchObject([{ kind: 'late', subject: 'mail' }])
   expect(look()).toEqual([])
@@ -69,13 +69,13 @@ test('runs that began late count from one look to the next, but not while a node
   expect(look({ startedAt: now - 60_000 })).toEqual([])
 })
 
-test('a growing number of dead tasks is told when it has grown enough', () => {
+test('dead tasks are reported once their number has grown by the threshold', () => {
   expect(look({ tasks: { dead: 100 } })).toEqual([])
   expect(look({ tasks: { dead: 105 } })).toEqual([])
   expect(look({ tasks: { dead: 110 } })).toMatchObject([{ kind: 'dead' }])
 })
 
-test('a task is overdue only as long as it is seen so', () => {
+test('an overdue task is reported only while it is still observed as overdue', () => {
   const dueAt = now
   rules.overdue(task('backup', 'command', true), dueAt)
   now += 200_000
@@ -86,14 +86,14 @@ test('a task is overdue only as long as it is seen so', () => {
   expect(look()).toEqual([])
 })
 
-test('without a mesh a handler that nobody has is told after a while', () => {
+test('a standalone node reports a handler without a worker after a delay', () => {
   const withoutWorker = [{ name: 'mail', waiting: 2 }]
   expect(look({ withoutWorker })).toEqual([])
   now += 400_000
   expect(look({ withoutWorker })).toMatchObject([{ kind: 'never-ran', subject: 'mail' }])
 })
 
-test('the node whose clock is wrong tells it, and of two only one does', () => {
+test('clock skew is reported by the skewed node, and by only one node of a pair', () => {
   const mesh = (...skews: Array<[node: string, skewMs: number]>) => ({
     mesh: {
       ranges: { belowReplicas: 0, of: 256 },
@@ -106,13 +106,13 @@ test('the node whose clock is wrong tells it, and of two only one does', () => {
   expect(look(mesh(['node-c', 5000]))).toMatchObject([{ kind: 'clock' }])
 })
 
-test('little space is told as long as it lasts', () => {
+test('low disk space is reported on every check', () => {
   expect(look({ freeBytes: 1000 })).toMatchObject([{ kind: 'disk' }])
   expect(look({ freeBytes: 1000 })).toHaveLength(1)
   expect(look({ takesWork: false })).toMatchObject([{ kind: 'disk' }])
 })
 
-test('a database that does not answer is one incident of all nodes, and no lack of space', () => {
+test('an unreachable database is one mesh-wide incident, distinct from low disk space', () => {
   const silent = {
     takesWork: false,
     refusal: 'New tasks are rejected until storage recovers: db:5432 is silent',
@@ -125,7 +125,7 @@ test('a database that does not answer is one incident of all nodes, and no lack 
   expect(full?.text).toBe('pluto is rejecting new tasks: db:5432 is silent')
 })
 
-test('copies are missing where one node stays away, not where each is started again', () => {
+test('missing replicas are reported when a node stays down, but not during restarts', () => {
   const stores = [{ store: 'a', boot: 1, node: 'node-a', state: 'away' }]
   const missing = (): Incident[] =>
     look({ mesh: { ranges: { belowReplicas: 3, of: 256 }, stores } }).filter(({ kind }) => kind === 'copies')
@@ -137,7 +137,7 @@ test('copies are missing where one node stays away, not where each is started ag
   expect(missing()).toMatchObject([{ text: expect.stringContaining('been unreachable for 2 min') }])
 })
 
-test('only who can know finds that something has passed', () => {
+test('only a node that can observe a condition reports it as resolved', () => {
   const store = { state: 'live', node: 'node-a', skewMs: null as number | null }
   const mesh = { ready: true, ranges: { belowReplicas: 0 }, stores: [store] }
   const well = (kind: 'disk' | 'clock' | 'copies', subject: string, fields: object = { mesh }) =>
@@ -145,13 +145,13 @@ test('only who can know finds that something has passed', () => {
   expect([well('disk', 'node-b'), well('disk', 'node-a'), well('disk', '')]).toEqual([true, false, true])
   expect(isWell('disk', '', { ...observed(), isCutOff: true })).toBe(false)
   expect([well('copies', ''), well('copies', '', { mesh: { ...mesh, ready: false } })]).toEqual([true, false])
-  // After a start clocks are not compared yet.
+  // Clocks have not been compared yet right after startup.
   expect(well('clock', 'node-b')).toBe(false)
   store.skewMs = 3
   expect([well('clock', 'node-b'), well('clock', 'node-a')]).toEqual([true, false])
 })
 
-test('runs that wait for their rate are neither late nor forgotten', () => {
+test('runs delayed by a rate limit are not reported as late or never run', () => {
   const limits = [{ name: 'mail', rate: '100/m', running: 0, waiting: 9 }]
   totals.of('mail').lag.record(90_000)
   rules.overdue(task('1', 'mail'), now - 400_000)
@@ -160,7 +160,7 @@ test('runs that wait for their rate are neither late nor forgotten', () => {
   expect(look().map(({ kind }) => kind)).toEqual(['never-ran', 'late'])
 })
 
-test('an outage that several nodes told of without a store has one end', async () => {
+test('a database outage reported by several nodes is resolved once', async () => {
   const incident: Incident = { kind: 'disk', subject: '', label: 'the database', text: 'it is away' }
   const toldAt = (at: number): Queue => toldOf(withFound({}, [incident], at, 3_600_000), at + 30_000)
   const [first, second] = [toldAt(now), toldAt(now + 5000)]
@@ -168,21 +168,21 @@ test('an outage that several nodes told of without a store has one end', async (
   expect(Object.values(open)).toMatchObject([{ sent: now + 35_000 }])
   const over = { ...open, ...toldOf(await withPassed(open, now + 60_000, () => true), now + 72_000) }
   expect(Object.values(over)).toMatchObject([{ isOver: true }])
-  // The second one finds the database again only now.
+  // The second node reconnects to the database only now.
   expect(withTold(over, second)).toEqual(over)
   const next = toldAt(now + 600_000)
   expect(Object.values(withTold(over, next))).toMatchObject([{ sent: now + 630_000 }])
   expect(withTold(over, next).disk).not.toHaveProperty('isOver')
 })
 
-test('nodes that found others up, or were away for a moment, report no outage', () => {
+test('no outage is reported if another node stayed up or the downtime was brief', () => {
   const back = { startedAt: now - 60_000, counters: { missed: 3, late: 4 }, latenessMs: { max: 1_800_000 } }
   const known = { ...back, upSince: now - 300_000 }
   expect(outageOf(observed(back), [statusOf(known)])).toBe('none')
   expect(outageOf(observed({ ...back, counters: { missed: 3, late: 0, missedMs: 5000 } }), [])).toBe('none')
 })
 
-test('an outage is one of all nodes, and is told once all is caught up', () => {
+test('an outage is reported only if all nodes were down, and only after catch-up', () => {
   const back = { startedAt: now - 60_000, counters: { missed: 3, late: 4 }, latenessMs: { max: 1_800_000 } }
   expect(outageOf(observed(back), [statusOf()])).toBe('none')
   expect(outageOf(observed({ ...back, runs: { queued: 9 } }), [])).toBeUndefined()

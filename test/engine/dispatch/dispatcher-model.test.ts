@@ -1,6 +1,6 @@
 /**
- * The dispatcher against a ledger: whatever happens in whatever order, every offer is in one place, ends once, and no
- * worker gets more than it asked for.
+ * Model-based test of the dispatcher. For any order of events, each offered run is in one state and ends once, and no
+ * worker exceeds its credit.
  */
 
 import fc from 'fast-check'
@@ -25,19 +25,19 @@ interface Claim {
   readonly done: (go: boolean) => void
 }
 
-/** Does what fast-check says to the dispatcher, and keeps account of every run on its own. */
+/** Applies generated steps to the dispatcher and tracks every run independently. */
 class Ledger {
   readonly bed: TestBed
   readonly runs: TestRun[] = []
-  /** Runs that are with the dispatcher; each end, refusal or taking back takes one out. */
+  /** Runs in the dispatcher. A run is removed when it ends, is rejected or is withdrawn. */
   readonly open = new Set<TestRun>()
   readonly peers: Peer[] = []
   /** Claims that are being written. */
   readonly claims: Claim[] = []
-  /** How often a run was offered, and which of these offers its claim was synced for. */
+  /** The number of offers per run. `claimed` holds the offer whose claim was synced. */
   readonly offers = new Map<TestRun, number>()
   readonly claimed = new Map<TestRun, number>()
-  /** What the host does with a run that ended: offers it again, with this chance out of 4. */
+  /** The probability, in quarters, that the host offers a finished run again. */
   again = 0
   #random = 1
 
@@ -79,7 +79,7 @@ class Ledger {
     )
   }
 
-  /** True `of4` times out of four, the same way at each replay. */
+  /** Returns true `of4` times out of four, deterministically. */
   chance(of4: number): boolean {
     this.#random = (this.#random * 48271) % 2147483647
     return this.#random % 4 < of4
@@ -96,7 +96,7 @@ class Ledger {
     this.bed.dispatcher.offer(run)
   }
 
-  /** As an overlap policy does, in the middle of something else. */
+  /** Sometimes aborts a run from inside a callback, as an overlap policy does. */
   abortAnother(): void {
     const other = this.chance(1) ? [...this.open].find(({ place }) => place === 'sent') : undefined
     if (other !== undefined) this.abort(other, 'overlap')
@@ -118,7 +118,7 @@ class Ledger {
     expect(counts.queued).toBe(places.queued + this.bed.limit.waiting)
     const limited = this.runs.filter(({ isLimited, place }) => isLimited && place === 'sent')
     expect(limited.length, 'within the limit of the gate').toBeLessThanOrEqual(LIMIT)
-    // Claims of runs that were taken back still count as running.
+    // Pending claims of withdrawn runs still count as running.
     expect(counts.running).toBe(places.sent + this.claims.length)
     expect(new Set(dispatcher.runningRuns())).toEqual(
       new Set(this.runs.filter(({ place }) => place === 'sent')),
@@ -169,12 +169,12 @@ const hellos = fc.tuple(fc.nat(), fc.nat(10), windows).map(
       }
       const peer = pick(ledger.peers, at)
       if (peer === undefined) return
-      // A later hello keeps the order of the handlers, and names no fewer.
+      // A later hello must list all earlier handlers in the same order.
       const names = new Set([...Object.keys(peer.windows), ...Object.keys(windows)])
       const next: Windows = {}
       for (const name of names) next[name] = (windows as Windows)[name] ?? peer.windows[name] ?? 0
       peer.worker.hello(next, window)
-      // What it holds was within an earlier window: only more than the largest is too much.
+      // The worker may hold runs from an earlier window, so the bound is the largest window so far.
       peer.window = Math.max(peer.window, window)
       for (const name of names) peer.windows[name] = Math.max(peer.windows[name] ?? 0, next[name] ?? 0)
     },
@@ -204,7 +204,7 @@ const starts = fc.tuple(fc.nat(), fc.nat()).map(
       if (handle !== undefined) worker?.started(handle)
     },
 )
-/** A worker that says something of an attempt which is not its own, or no more. */
+/** A worker reports on an attempt that it does not hold. */
 const strays = fc.tuple(fc.nat(), fc.nat(300)).map(
   ([at, handle]): Step =>
     ({ peers }) => {
@@ -248,7 +248,7 @@ const takesBack = fc.tuple(fc.nat(), fc.boolean()).map(
         ledger.close(run)
         expect(ledger.bed.dispatcher.withdraw(run)).toBe(true)
       }
-      // The task was replaced meanwhile: another handler, another payload.
+      // Simulate a task that was replaced with a different handler and payload.
       if (again) {
         run.name = pick(NAMES, at) as string
         run.payloadBytes = at % 200
@@ -286,7 +286,7 @@ const steps = fc.array(
   { maxLength: 80 },
 )
 
-test('keeps every run in one place, ends it once, and holds to all credits', () => {
+test('the dispatcher keeps each run in one state, ends it once and respects all credits', () => {
   fc.assert(
     fc.property(steps, fc.constantFrom(150, 1_000_000), (steps, inFlightBytesMax) => {
       const ledger = new Ledger(inFlightBytesMax)
@@ -300,7 +300,7 @@ test('keeps every run in one place, ends it once, and holds to all credits', () 
   )
 })
 
-/** With a worker that takes all, everything that is open ends, and all credit is back. */
+/** Adds a worker with ample credit, then checks that all runs end and all credit is released. */
 function drain(ledger: Ledger): void {
   ledger.again = 0
   const { peers, bed } = ledger

@@ -5,7 +5,7 @@ import { type FakeWorker, type HostCall, TestBed, type TestRun } from './test-be
 
 const ends = (calls: readonly HostCall[]) => calls.map(([what, run]) => `${what} ${run}`)
 
-describe('Dispatcher: who gets what', () => {
+describe('Dispatcher: assigning runs to workers', () => {
   test('sends nothing before flush, and the runs of one turn in one message', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
@@ -16,7 +16,7 @@ describe('Dispatcher: who gets what', () => {
     expect(worker.runsMessages).toBe(1)
   })
 
-  test('higher priority goes first, and equal ones in the order in which they came', () => {
+  test('sends runs by priority, and FIFO within a priority', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     for (const priority of [0, 5, -5, 5, 0]) bed.offer(1, 'a', { priority })
@@ -28,7 +28,7 @@ describe('Dispatcher: who gets what', () => {
     expect(order).toEqual(['a2', 'a4', 'a1', 'a5', 'a3'])
   })
 
-  test('holds to the window of the worker and that of each handler', () => {
+  test('respects the worker window and each handler window', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 3, b: 10 }, 5)
     bed.offer(10, 'a')
@@ -41,7 +41,7 @@ describe('Dispatcher: who gets what', () => {
     expect(bed.turn(worker)).toHaveLength(2)
   })
 
-  test('claims that are being written hold the window of the worker, not only that of their handler', () => {
+  test('pending claims count against the worker window as well as the handler window', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10, b: 10 }, 4)
     bed.offer(4, 'a', { strict: true })
@@ -52,7 +52,7 @@ describe('Dispatcher: who gets what', () => {
     expect(bed.turn(worker)).toEqual(['a1', 'a2', 'a3', 'a4'])
   })
 
-  test('holds to the bytes that a worker may hold, but for one payload', () => {
+  test('exceeds the in-flight byte limit by at most one payload', () => {
     const bed = new TestBed({ inFlightBytesMax: 1000 })
     const worker = bed.worker({ a: 100 })
     bed.offer(10, 'a', { payloadBytes: 400 })
@@ -61,7 +61,7 @@ describe('Dispatcher: who gets what', () => {
     expect(bed.turn(worker)).toHaveLength(3)
   })
 
-  test('counts the bytes back that it had counted, though the task was replaced meanwhile', () => {
+  test('releases the original byte count when a task is replaced in flight', () => {
     const bed = new TestBed({ inFlightBytesMax: 1000 })
     const worker = bed.worker({ a: 100 })
     for (let round = 0; round < 10; round++) {
@@ -73,7 +73,7 @@ describe('Dispatcher: who gets what', () => {
     expect(worker.connection.inFlightBytes).toBe(0)
   })
 
-  test('a message ends at about a megabyte, and the next begins', () => {
+  test('splits messages at about one megabyte', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 100 })
     bed.offer(20, 'a', { payloadBytes: 100_000 })
@@ -81,7 +81,7 @@ describe('Dispatcher: who gets what', () => {
     expect(worker.runsMessages).toBe(2)
   })
 
-  test('handlers take turns when the window of the worker is what is short', () => {
+  test('serves handlers round-robin when the worker window is the bottleneck', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1000, b: 1000, c: 1000 }, 9)
     bed.offer(300, 'a')
@@ -91,13 +91,13 @@ describe('Dispatcher: who gets what', () => {
     for (let i = 0; i < 40; i++) {
       const got = bed.turn(worker)
       for (const id of got) count[id[0] as 'a' | 'b' | 'c']++
-      // Slow handlers: one ends at a time, sometimes two.
+      // Simulate slow handlers: only one or two runs finish per turn.
       worker.answer(1 + (i % 2))
     }
     expect(Math.max(...Object.values(count)) - Math.min(...Object.values(count))).toBeLessThanOrEqual(3)
   })
 
-  test('one flush hands out all there is credit for, also beside a handler that has none', () => {
+  test('one flush uses all available credit, even if another handler has none', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 500, b: 0 })
     bed.offer(300, 'a')
@@ -105,7 +105,7 @@ describe('Dispatcher: who gets what', () => {
     expect(bed.turn(worker)).toHaveLength(300)
   })
 
-  test('workers with the same handler take turns, and one without credit is passed over', () => {
+  test('serves workers round-robin and skips those without credit', () => {
     const bed = new TestBed()
     const workers = [
       bed.worker({ a: 100 }),
@@ -118,7 +118,7 @@ describe('Dispatcher: who gets what', () => {
     expect(workers.map(worker => worker.take().length)).toEqual([10, 2, 10, 0])
   })
 
-  test('gives out no more after pause, but what was sent goes on', () => {
+  test('pause stops dispatching but lets sent runs finish', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     bed.offer(2, 'a')
@@ -130,7 +130,7 @@ describe('Dispatcher: who gets what', () => {
     expect(bed.dispatcher.counts()).toEqual({ queued: 1, running: 0, withoutWorker: [] })
   })
 
-  test('a handler has room for as many as stay free for the others; what was sent does not count', () => {
+  test('a handler may queue as many runs as it leaves room for, excluding sent runs', () => {
     const bed = new TestBed({ queueMax: 20 })
     const worker = bed.worker({ a: 4 })
     expect(bed.dispatcher.roomFor('a')).toBe(20)
@@ -157,8 +157,8 @@ describe('Dispatcher: who gets what', () => {
   })
 })
 
-describe('Dispatcher: runs taken back', () => {
-  test('a withdrawn run is not sent; offered again it goes to the end', () => {
+describe('Dispatcher: withdrawn and aborted runs', () => {
+  test('a withdrawn run is not sent, and is queued last when offered again', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const [first, second] = bed.offer(3, 'a') as [TestRun, TestRun]
@@ -170,7 +170,7 @@ describe('Dispatcher: runs taken back', () => {
     expect(bed.dispatcher.withdraw(first)).toBe(false)
   })
 
-  test('a run is withdrawn from where it was queued, though its task has another handler by now', () => {
+  test('a run is withdrawn from its original queue after its handler has changed', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10, b: 10 })
     const [run] = bed.offer(2, 'a') as [TestRun]
@@ -182,7 +182,7 @@ describe('Dispatcher: runs taken back', () => {
     expect(worker.handlerOf('a1')).toBe('b')
   })
 
-  test('withdrawn runs are not kept when nobody takes from their queue', () => {
+  test('runs withdrawn from a queue without a worker are discarded', () => {
     const bed = new TestBed()
     bed.offer(10, 'a')
     for (let i = 0; i < 1000; i++) {
@@ -195,7 +195,7 @@ describe('Dispatcher: runs taken back', () => {
     expect(bed.dispatcher.counts()).toEqual({ queued: 0, running: 10, withoutWorker: [] })
   })
 
-  test('an aborted run is told to its worker, and its answer is a late end that gives the credit back', () => {
+  test('an abort is sent to the worker, whose late outcome releases the credit', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a') as [TestRun]
@@ -223,7 +223,7 @@ describe('Dispatcher: runs taken back', () => {
     expect(ends(bed.calls)).toEqual(['late completed a1', 'completed a1'])
   })
 
-  test('what is aborted before its turn ends never reaches the worker', () => {
+  test('a run aborted before the end of the turn never reaches the worker', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 2 })
     const [first, second] = bed.offer(3, 'a') as [TestRun, TestRun]
@@ -236,7 +236,7 @@ describe('Dispatcher: runs taken back', () => {
     expect(bed.calls).toEqual([])
   })
 
-  test('what an over attempt still says of progress is passed over', () => {
+  test('progress from an aborted attempt is ignored', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a') as [TestRun]
@@ -266,7 +266,7 @@ describe('Dispatcher: claims', () => {
     expect(bed.turn(worker)).toEqual(['a1'])
   })
 
-  test('a claim may be answered at once', () => {
+  test('a claim may complete synchronously', () => {
     const bed = new TestBed()
     bed.claimsAtOnce = true
     const worker = bed.worker({ a: 10 })
@@ -274,7 +274,7 @@ describe('Dispatcher: claims', () => {
     expect(bed.turn(worker)).toEqual(['a1', 'a2', 'a3'])
   })
 
-  test('a refused claim gives the credit back, and the run is let go, which is told', () => {
+  test('a rejected claim releases the credit, drops the run and notifies the host', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a', { strict: true }) as [TestRun]
@@ -287,7 +287,7 @@ describe('Dispatcher: claims', () => {
     expect(bed.turn(worker)).toEqual(['a2'])
   })
 
-  test('a run withdrawn while its claim is written is not sent; its credit is held until then', () => {
+  test('a run withdrawn during its claim is not sent, and holds its credit until the claim ends', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a', { strict: true }) as [TestRun]
@@ -301,7 +301,7 @@ describe('Dispatcher: claims', () => {
     expect(bed.refused).toEqual([])
   })
 
-  test.each([true, false])('an old claim (%s) is not taken for the one of a later offer', go => {
+  test.each([true, false])('a stale claim result (%s) does not apply to a later offer', go => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { strict: true }) as [TestRun]
@@ -318,7 +318,7 @@ describe('Dispatcher: claims', () => {
     expect(worker.connection.room).toBe(999)
   })
 
-  test('a run whose worker went away meanwhile is given back, and goes first when it is offered again', () => {
+  test('a run whose worker disconnects during the claim is requeued first', () => {
     const bed = new TestBed({}, { outcome: run => bed.dispatcher.offer(run) })
     const gone = bed.worker({ a: 1 })
     bed.offer(2, 'a', { strict: true })
@@ -329,7 +329,7 @@ describe('Dispatcher: claims', () => {
     expect(bed.turn(bed.worker({ a: 10 }))).toEqual(['a1', 'a2'])
   })
 
-  test('to answer a claim twice is a fault', () => {
+  test('completing a claim twice throws', () => {
     const bed = new TestBed()
     bed.worker({ a: 10 })
     bed.offer(1, 'a', { strict: true })
@@ -340,8 +340,8 @@ describe('Dispatcher: claims', () => {
   })
 })
 
-describe('Dispatcher: a limit as a gate', () => {
-  test('runs beyond it hold no room at a worker, and go first once it allows', () => {
+describe('Dispatcher: concurrency limit gate', () => {
+  test('runs over the limit use no worker credit, and are sent first once admitted', () => {
     const bed = new TestBed({ limit: 1 })
     const worker = bed.worker({ a: 2 })
     bed.offer(3, 'a', { isLimited: true, strict: true })
@@ -355,7 +355,7 @@ describe('Dispatcher: a limit as a gate', () => {
     expect(bed.turn(worker)).toEqual(['a3', 'a5'])
   })
 
-  test('runs that wait for it take no room in the queue, and may be taken back', () => {
+  test('runs waiting for the limit use no queue capacity and can be withdrawn', () => {
     const bed = new TestBed({ limit: 1, queueMax: 10 })
     const worker = bed.worker({ a: 9, b: 9 })
     const runs = bed.offer(4, 'a', { isLimited: true }) as [TestRun, TestRun]
@@ -370,12 +370,12 @@ describe('Dispatcher: a limit as a gate', () => {
 })
 
 describe('Dispatcher: timeouts', () => {
-  test('an attempt times out so long after it was started, and not before', () => {
+  test('the timeout counts from the start of the attempt', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { timeoutMs: 100 }) as [TestRun]
     bed.turn(worker)
-    bed.clock.advance(5000) // it waits in the worker: no timeout
+    bed.clock.advance(5000) // The run has not started, so it cannot time out.
     expect(bed.calls).toEqual([])
     const { handle } = run
     worker.started(handle)
@@ -390,7 +390,7 @@ describe('Dispatcher: timeouts', () => {
     expect(ends(bed.calls).at(-1)).toBe('late completed a1')
   })
 
-  test('a late `unstarted` is told as well: its worker holds it no longer', () => {
+  test('a late `unstarted` outcome is reported and releases the credit', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a') as [TestRun]
@@ -403,7 +403,7 @@ describe('Dispatcher: timeouts', () => {
     expect(worker.connection.room).toBe(1000)
   })
 
-  test('an attempt that ended in time does not time out; said twice, `started` counts once', () => {
+  test('a finished attempt does not time out, and a duplicate `started` is ignored', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const [run] = bed.offer(1, 'a', { timeoutMs: 100 }) as [TestRun]
@@ -416,7 +416,7 @@ describe('Dispatcher: timeouts', () => {
     expect(ends(bed.calls)).toEqual(['started a1', 'completed a1'])
   })
 
-  test('deadlines are kept in their order, with one timer', () => {
+  test('deadlines fire in order from a single timer', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1000 })
     const runs = [300, 100, 200, 100].flatMap(timeoutMs => bed.offer(1, 'a', { timeoutMs }))
@@ -433,7 +433,7 @@ describe('Dispatcher: timeouts', () => {
     expect(bed.clock.pending).toBe(0)
   })
 
-  test('a timeout that makes the host abort another due attempt is no fault', () => {
+  test('the timeout callback may abort another expired attempt', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(2, 'a', { timeoutMs: 100 }) as [TestRun, TestRun]
@@ -446,7 +446,7 @@ describe('Dispatcher: timeouts', () => {
     expect(worker.aborts).toEqual(['a1 timeout', 'a2 overlap'])
   })
 
-  test('stop cancels the timer, for good', () => {
+  test('stop cancels the timer permanently', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(2, 'a', { timeoutMs: 100 }) as [TestRun, TestRun]
@@ -459,8 +459,8 @@ describe('Dispatcher: timeouts', () => {
   })
 })
 
-describe('Dispatcher: workers that come and go', () => {
-  test('what a worker held is lost when it goes away, each once', () => {
+describe('Dispatcher: workers connecting and disconnecting', () => {
+  test('each attempt of a disconnected worker is reported as lost once', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(3, 'a', { timeoutMs: 50 }) as [TestRun, TestRun, TestRun]
@@ -475,7 +475,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(bed.calls).toHaveLength(4)
   })
 
-  test('what was not sent yet is given back unstarted', () => {
+  test('unsent runs of a disconnected worker are returned as unstarted', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     bed.claimsAtOnce = true
@@ -486,7 +486,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(ends(bed.calls)).toEqual(['unstarted a1', 'unstarted a2'])
   })
 
-  test('a lost attempt that makes the host abort another of that worker is no fault', () => {
+  test('the lost callback may abort another attempt of the same worker', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     const runs = bed.offer(3, 'a') as [TestRun, TestRun, TestRun]
@@ -499,7 +499,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(bed.dispatcher.counts().running).toBe(0)
   })
 
-  test('what is lost can be offered again at once, and goes to the next worker', () => {
+  test('a lost run can be offered again immediately and goes to the next worker', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     bed.offer(2, 'a')
@@ -509,7 +509,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(bed.turn(bed.worker({ a: 10 }))).toEqual(['a1', 'a2'])
   })
 
-  test('says once that nobody runs a handler, and once that somebody does again', () => {
+  test('reports once when a handler has no worker, and once when a worker returns', () => {
     const bed = new TestBed()
     const spell = () => bed.calls.splice(0).filter(([what]) => what.startsWith('no worker'))
     bed.offer(2, 'a')
@@ -530,7 +530,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(bed.dispatcher.counts().withoutWorker).toEqual([{ name: 'a', waiting: 2 }])
   })
 
-  test('when somebody runs a handler again, it is told once, and runs go out as ever', () => {
+  test('reports a returning worker once and resumes dispatching', () => {
     const bed = new TestBed()
     bed.offer(1, 'a')
     bed.dispatcher.flush()
@@ -545,7 +545,7 @@ describe('Dispatcher: workers that come and go', () => {
     ])
   })
 
-  test('a worker with no credit left is still a worker', () => {
+  test('a worker without credit is not reported as missing', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 0 })
     bed.offer(1, 'a')
@@ -553,7 +553,7 @@ describe('Dispatcher: workers that come and go', () => {
     expect(bed.calls).toEqual([])
   })
 
-  test('a spell ends when nothing waits any more; the next is told again', () => {
+  test('a missing worker is reported again after the queue has emptied and refilled', () => {
     const bed = new TestBed()
     const [run] = bed.offer(1, 'a') as [TestRun]
     bed.dispatcher.flush()
@@ -568,7 +568,7 @@ describe('Dispatcher: workers that come and go', () => {
     ])
   })
 
-  test('what is held elsewhere counts as waiting for its handler, until it is released', () => {
+  test('runs held outside the queue count as waiting until released', () => {
     const bed = new TestBed()
     const { dispatcher } = bed
     const without = () => dispatcher.counts().withoutWorker
@@ -596,7 +596,7 @@ describe('Dispatcher: workers that come and go', () => {
 })
 
 describe('Dispatcher: local and remote workers', () => {
-  test('local workers come first, remote ones get what is left, and take turns', () => {
+  test('local workers have priority, and remote workers share the rest round-robin', () => {
     const bed = new TestBed()
     const remote = [bed.worker({ a: 10 }, 10, true), bed.worker({ a: 10 }, 10, true)] as const
     const local = bed.worker({ a: 3 })
@@ -609,7 +609,7 @@ describe('Dispatcher: local and remote workers', () => {
     expect(remote.map(worker => worker.take())).toEqual([['a7'], []])
   })
 
-  test('a forwarded run waits for a local worker, and is not in the way of others to a remote one', () => {
+  test('a forwarded run waits for a local worker without blocking runs for remote workers', () => {
     const bed = new TestBed()
     const local = bed.worker({ a: 1 })
     const remote = bed.worker({ a: 10 }, 10, true)
@@ -620,14 +620,14 @@ describe('Dispatcher: local and remote workers', () => {
     expect(bed.turn(remote)).toEqual(['a4'])
     local.answer()
     bed.offer(1, 'a')
-    // First come, first served; the remote worker takes the first that may go there.
+    // The order is FIFO, but the remote worker skips forwarded runs.
     expect(bed.turn(local)).toEqual(['a2'])
     expect(remote.take()).toEqual(['a5'])
     local.answer()
     expect(bed.turn(local)).toEqual(['a3'])
   })
 
-  test('a busy remote worker is a worker; one that is gone is none, until it is back', () => {
+  test('a remote handler counts as missing while it is gone, but not while it is busy', () => {
     const bed = new TestBed()
     const remote = bed.worker({ a: 0 }, 10, true)
     bed.offer(2, 'a')
@@ -644,7 +644,7 @@ describe('Dispatcher: local and remote workers', () => {
     expect(ends(bed.calls)).toEqual(['no worker 2 a', 'no worker 0 a'])
   })
 
-  test('what is gone takes nothing, and still may tell of what it has', () => {
+  test('a removed handler gets no new runs but may still report outcomes', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 5 })
     const [run] = bed.offer(1, 'a') as [TestRun]
@@ -657,7 +657,7 @@ describe('Dispatcher: local and remote workers', () => {
     expect(ends(bed.calls)).toEqual(['no worker 1 a', 'completed a1'])
   })
 
-  test('an attempt that is said to be lost is lost, and only that one', () => {
+  test('a `lost` outcome affects only that attempt', () => {
     const bed = new TestBed()
     const remote = bed.worker({ a: 5 }, 5, true)
     const [first] = bed.offer(2, 'a') as [TestRun]
@@ -668,7 +668,7 @@ describe('Dispatcher: local and remote workers', () => {
     expect(bed.dispatcher.runningRuns().map(({ id }) => id)).toEqual(['a2'])
   })
 
-  test('the room of local workers is without that of remote ones', () => {
+  test('local capacity excludes remote workers', () => {
     const bed = new TestBed()
     bed.worker({ a: 10, b: 2 }, 100, true)
     const [one, two] = [bed.worker({ a: 3 }, 2), bed.worker({ a: 4, c: 1 })]
@@ -681,7 +681,7 @@ describe('Dispatcher: local and remote workers', () => {
     expect(bed.dispatcher.workers.localRoom).toBe(999)
     one.take()
     expect(two.take()).toHaveLength(1)
-    // It has two, and wants none any more: of what the other takes nothing is used by that.
+    // This worker holds two runs and closes its window. Those runs must not count against the other worker's window.
     one.hello({ a: 0 }, 0)
     expect(bed.dispatcher.workers.localLoads().get('a')).toEqual({
       window: 4,
@@ -693,8 +693,8 @@ describe('Dispatcher: local and remote workers', () => {
   })
 })
 
-describe('WorkerConnection: a worker that is wrong', () => {
-  test('outcomes of unknown attempts, or a second time, are counted and passed over', () => {
+describe('WorkerConnection: misbehaving workers', () => {
+  test('unknown and duplicate outcomes are counted and ignored', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(2, 'a') as [TestRun]
@@ -709,7 +709,7 @@ describe('WorkerConnection: a worker that is wrong', () => {
     expect(worker.connection.room).toBe(999)
   })
 
-  test('nothing is believed about an attempt before it was sent, or that another worker has', () => {
+  test('ignores messages about an attempt that is unsent or belongs to another worker', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const other = bed.worker({ b: 1 })
@@ -728,7 +728,7 @@ describe('WorkerConnection: a worker that is wrong', () => {
     expect(ends(bed.calls)).toEqual(['completed a1'])
   })
 
-  test('leaves messages that are not of the worker protocol to others', () => {
+  test('does not consume messages outside the worker protocol', () => {
     const { connection } = new TestBed().worker({})
     const reader = new ByteReader(Uint8Array.of(1, 2, 3))
     expect(connection.handleMessage(MESSAGE.schedule, reader)).toBe(false)
@@ -747,14 +747,14 @@ describe('WorkerConnection: a worker that is wrong', () => {
       'a handler twice',
       { window: 1, handlers: [1, 2].map(window => ({ name: 'a', window })), events: false },
     ],
-    ['no wish about events', { window: 1, handlers: [] }],
+    ['no events flag', { window: 1, handlers: [] }],
   ]
-  test.each(hellos)('refuses a hello with %s', (_, hello) => {
+  test.each(hellos)('rejects a hello with %s', (_, hello) => {
     const { connection } = new TestBed().worker({})
     expect(() => say(connection, MESSAGE.hello, out => out.utf8(JSON.stringify(hello)))).toThrow(CorruptBytes)
   })
 
-  test('refuses a hello that is not JSON, or moves a handler', () => {
+  test('rejects a hello that is not JSON or reorders handlers', () => {
     const worker = new TestBed().worker({ a: 1, b: 1 })
     expect(() => say(worker.connection, MESSAGE.hello, out => out.utf8('{'))).toThrow(CorruptBytes)
     expect(() => worker.hello({ b: 1 })).toThrow('moves handler "b"')
@@ -767,7 +767,7 @@ describe('WorkerConnection: a worker that is wrong', () => {
     expect(worker.connection.credits.get('a')?.window).toBe(100_000)
   })
 
-  test('refuses messages that are cut off, too long, or from no time at all', () => {
+  test('rejects truncated messages, oversized messages and invalid timestamps', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 1 })
     const [run] = bed.offer(1, 'a') as [TestRun]
@@ -790,8 +790,8 @@ function say(connection: FakeWorker['connection'], type: number, write: (out: By
   connection.handleMessage(type, new ByteReader(out.take()))
 }
 
-describe('Dispatcher: workers that may die by their handlers', () => {
-  test('only what such a worker had begun is lost with it, and how it died is told', () => {
+describe('Dispatcher: workers that a handler can crash', () => {
+  test('a crash loses only started attempts and reports its cause', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     worker.hello({ a: 10 }, 1000, { tellsStarts: true })
@@ -802,7 +802,7 @@ describe('Dispatcher: workers that may die by their handlers', () => {
     expect(ends(bed.calls)).toEqual(['started a1', 'lost (out of memory) a1', 'unstarted a2', 'unstarted a3'])
   })
 
-  test('a run that goes on after its abort for longer than the grace of its worker has that ended', () => {
+  test('a worker is terminated when an aborted run outlasts its grace period', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     worker.hello({ a: 10 }, 1000, { tellsStarts: true, graceMs: 500 })
@@ -832,7 +832,7 @@ describe('Dispatcher: workers that may die by their handlers', () => {
     expect(bed.clock.pending).toBe(0)
   })
 
-  test('a worker that names no grace is never ended', () => {
+  test('a worker without a grace period is never terminated', () => {
     const bed = new TestBed()
     const worker = bed.worker({ a: 10 })
     worker.connection.onStuck = () => expect.fail('it was to be ended')

@@ -1,6 +1,6 @@
 /**
- * Runs that go to another engine against a ledger: whatever happens in whatever order to workers, to runs and to the link,
- * every run ends once, the helper answers each once while the link stands, and all credit comes back.
+ * Model-based test of run forwarding. For any order of worker, run and link events, each run ends once and all credit
+ * is released. The executing engine (`helper`) reports each outcome once while the link is open.
  */
 
 import fc from 'fast-check'
@@ -17,9 +17,9 @@ class Ledger {
   readonly open = new Set<TestRun>()
   /** Runs of the helper's own tasks. */
   readonly others: TestRun[] = []
-  /** Another engine that the helper could hand runs to. */
+  /** A third engine to which the helper could forward runs. */
   readonly third: FakeWorker
-  /** What each worker has announced, in its order. */
+  /** The handler windows that each worker has announced, in order. */
   readonly said = new Map<FakeWorker, Record<string, number | 'gone'>>()
   count = 0
 
@@ -96,7 +96,7 @@ const offers = fc
       },
   )
 
-/** A worker comes, at either engine, or says hello again; a handler may be gone then. */
+/** A worker connects to either engine or sends another hello, which may remove a handler. */
 const hellos = fc
   .record({
     at: fc.nat(),
@@ -169,7 +169,7 @@ const says = fc.tuple(fc.nat(), fc.nat(), fc.boolean()).map(
     },
 )
 
-/** The owner's host takes a run back, wherever it is. */
+/** The owner aborts or withdraws a run. */
 const takesBack = fc.nat().map(
   (at): Step =>
     ({ open, world }) => {
@@ -191,7 +191,7 @@ const steps = fc.array(
     { weight: 3, arbitrary: takesBack },
     { weight: 5, arbitrary: fc.constant<Step>(({ world }) => world.ownerTurn()) },
     { weight: 5, arbitrary: fc.constant<Step>(({ world }) => world.helperTurn()) },
-    // Handed out, and not yet on its way to the worker.
+    // Assigns runs to workers without sending them yet.
     { weight: 4, arbitrary: fc.constant<Step>(({ world }) => world.helper.dispatcher.flush()) },
     { weight: 5, arbitrary: fc.constant<Step>(({ world }) => void world.deliverToHelper()) },
     { weight: 5, arbitrary: fc.constant<Step>(({ world }) => void world.deliverToOwner()) },
@@ -217,7 +217,7 @@ const steps = fc.array(
   { maxLength: 150, size: 'max' },
 )
 
-test('every run ends once, is answered once, and all credit comes back', () => {
+test('every forwarded run ends once, gets one outcome and releases its credit', () => {
   const answered = new Map<OutcomeKind, number>()
   fc.assert(
     fc.property(steps, fc.constantFrom(6, 100_000), fc.boolean(), (steps, queueMax, isClosing) => {
@@ -240,7 +240,7 @@ test('every run ends once, is answered once, and all credit comes back', () => {
   for (const kind of OUTCOMES) expect(answered.get(kind), `answers: ${kind}`).toBeGreaterThan(50)
 })
 
-/** With a worker that takes all, everything that is open ends, and nothing is held by anybody. */
+/** Adds a worker with ample credit, then checks that all runs end and all resources are released. */
 function drain(ledger: Ledger): void {
   const { world, open, others } = ledger
   const { owner, helper, ownerWorkers, helperWorkers, forwardedRuns } = world
@@ -253,7 +253,7 @@ function drain(ledger: Ledger): void {
     world.settle()
     ledger.check()
   }
-  // What was taken back while it was on its way comes to rest as well.
+  // Let runs that were aborted in transit finish too.
   for (let i = 0; i < 3; i++) {
     world.advance(50)
     for (const worker of [...ownerWorkers, ...helperWorkers]) worker.answer()
@@ -276,19 +276,19 @@ function drain(ledger: Ledger): void {
   expect([owner.clock.pending, helper.clock.pending]).toEqual([0, 0])
 }
 
-/** What was announced last is what a look now would say. */
+/** Checks that the last announced windows match the current load. */
 function checkWindows({ helper, connection, windows }: ForwardingWorld): void {
   for (const [name, { window, used }] of helper.dispatcher.workers.localLoads()) {
     const held = connection?.credits.get(name)?.taken.used ?? 0
     const load = { window, used, waiting: helper.dispatcher.waiting(name), held }
     const announced = windows[name]
-    // Who closes takes nothing.
+    // A closing engine announces a window of zero.
     if (announced !== 0)
       expect(announced).toBe(forwardedWindow({ ...load, queueRoom: helper.dispatcher.roomFor(name) }, 6))
   }
 }
 
-test('an engine whose windows stay as they are wakes up for nothing', () => {
+test('an engine sets no announcement timer while its windows are unchanged', () => {
   const world = new ForwardingWorld()
   const worker = world.helperWorker({ a: 10 })
   world.open()

@@ -1,7 +1,7 @@
 /**
- * Two dispatchers joined by a link: `owner` owns the runs, `helper` has workers and takes forwarded runs in. Frames are delivered
- * when the test says so, and looked into on their way: every run that comes over the link is answered at most once, and
- * what is said is said of runs that are there.
+ * Two dispatchers joined by a link: `owner` owns the runs, and `helper` executes forwarded runs. The test controls
+ * frame delivery. Delivery checks that each run gets at most one outcome and that messages refer only to runs in
+ * flight.
  */
 
 import { expect } from 'vitest'
@@ -29,7 +29,7 @@ export class ForwardingWorld {
   readonly helper: TestBed
   readonly forwardedRuns: ForwardedRuns
   readonly link: LinkWorker
-  /** The owner's side of the link, while it stands there. */
+  /** The owner's end of the link, or undefined while disconnected. */
   connection: WorkerConnection<TestRun> | undefined
   /** The helper has not noticed yet that the link is lost. */
   isStale = false
@@ -37,12 +37,12 @@ export class ForwardingWorld {
   readonly toHelper: Uint8Array[] = []
   readonly ownerWorkers: FakeWorker[] = []
   readonly helperWorkers: FakeWorker[] = []
-  /** Runs that reached the helper over the link as it is now, and are not answered. */
+  /** Runs that reached the helper over the current connection and have no outcome yet. */
   readonly unanswered = new Set<number>()
-  /** Of the link as it is now, what reached the owner. */
+  /** The hellos that the owner received over the current connection. */
   readonly hellos: Hello[] = []
   readonly outcomes: OutcomeMessage[] = []
-  /** How many of each kind have ever reached the owner. */
+  /** The number of outcomes that the owner has received, by kind. */
   readonly answered = new Map<OutcomeKind, number>()
   stirs = 0
 
@@ -77,7 +77,7 @@ export class ForwardingWorld {
     })
   }
 
-  /** The link is open at both ends. */
+  /** Opens the link at both ends. */
   open(): void {
     if (this.isStale) this.notice()
     if (this.connection !== undefined) return
@@ -85,7 +85,7 @@ export class ForwardingWorld {
     this.link.opened()
   }
 
-  /** The link is lost, with all that is on its way. The helper notices now, or later. */
+  /** Drops the link and all frames in transit. Unless `isNoticed` is set, the helper detects the loss later. */
   cut(isNoticed = true): void {
     if (this.connection === undefined) return
     this.connection.closed()
@@ -122,7 +122,7 @@ export class ForwardingWorld {
     if (out.position > 0 && this.connection !== undefined) this.toOwner.push(out.take())
   }
 
-  /** The next frame arrives; false if there is none. */
+  /** Delivers the next frame. Returns false if there is none. */
   deliverToOwner(): boolean {
     const frame = this.toOwner.shift()
     if (frame === undefined || this.connection === undefined) return false
@@ -141,7 +141,7 @@ export class ForwardingWorld {
     return true
   }
 
-  /** Turns and frames, until nothing happens any more at this instant. */
+  /** Runs turns and delivers frames until both engines are idle, without advancing time. */
   settle(): void {
     for (let isQuiet = false; !isQuiet; ) {
       this.ownerTurn()
@@ -151,7 +151,7 @@ export class ForwardingWorld {
     }
   }
 
-  /** Time passes at both. */
+  /** Advances both clocks. */
   advance(ms: number): void {
     this.owner.clock.advance(ms)
     this.helper.clock.advance(ms)
@@ -170,7 +170,7 @@ export class ForwardingWorld {
     return worker
   }
 
-  /** The windows that the owner knows of now. */
+  /** The latest windows that the owner has received. */
   get windows(): Record<string, number | 'gone'> {
     const handlers = this.hellos.at(-1)?.handlers ?? []
     return Object.fromEntries(

@@ -1,4 +1,4 @@
-/** Runs that an engine leaves to the next one in its place, as the engine sees it whose workers have them (PROTOCOLS K6). */
+/** Tests runs that a closing engine hands over to its successor, as seen by the engine that executes them. */
 
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter } from '../../../src/lib/bytes.ts'
@@ -18,7 +18,7 @@ import type { FakeWorker } from './test-bed.ts'
 const RUN = { taskId: 'a', life: 1, firstLife: true, scheduledAt: 5, attempt: 1, wantsStarted: false }
 const NAME = attemptName(RUN)
 
-/** The link of one engine after the other, with a worker that begins whatever comes. */
+/** A link that successive engines use, with a worker that accepts every run. */
 class Place {
   readonly #world = new ForwardingWorld()
   readonly worker: FakeWorker = this.#world.helperWorker({ work: 10 })
@@ -98,7 +98,7 @@ function left(): Place {
   return place
 }
 
-test('a run goes on, and what its handler said meanwhile comes to the next engine, in order', () => {
+test('a detached run continues, and its buffered messages reach the next engine in order', () => {
   const place = left()
   const [handle] = place.worker.held.keys()
   place.worker.line(MESSAGE.log, handle as number, '"a line"')
@@ -113,7 +113,7 @@ test('a run goes on, and what its handler said meanwhile comes to the next engin
   expect(place.worker.held.size).toBe(0)
 })
 
-test('one that no engine asks for is given up, and does not begin again when one does after all', () => {
+test('an unclaimed detached run is aborted, and a late request does not restart it', () => {
   const place = left()
   place.pass(15_000)
   place.open()
@@ -126,7 +126,7 @@ test('one that no engine asks for is given up, and does not begin again when one
   expect(place.worker.held.size).toBe(before)
 })
 
-test('an engine that closes itself keeps nothing for another', () => {
+test('a closing engine does not keep detached runs', () => {
   const place = new Place()
   place.open()
   place.run(7)

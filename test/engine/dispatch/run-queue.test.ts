@@ -14,7 +14,7 @@ function withdraw(queue: RunQueue<TestRun>, run: TestRun): void {
   queue.withdraw(run)
 }
 
-test('the places of withdrawn runs stay few, however many are withdrawn while others wait', () => {
+test('entries of withdrawn runs stay bounded while other runs wait', () => {
   const queue = new RunQueue<TestRun>('a')
   const kept = [queued(queue, 1, 5), queued(queue, 2), queued(queue, 3, -5)]
   for (let handle = 10; handle < 10_000; handle++) {
@@ -26,7 +26,7 @@ test('the places of withdrawn runs stay few, however many are withdrawn while ot
   expect(queue.length).toBe(0)
 })
 
-test('nothing is kept when the last one is withdrawn', () => {
+test('the queue is empty after its last run is withdrawn', () => {
   const queue = new RunQueue<TestRun>('a')
   const runs = [1, 2, 3].map(handle => queued(queue, handle))
   for (const run of runs) withdraw(queue, run)
@@ -34,7 +34,7 @@ test('nothing is kept when the last one is withdrawn', () => {
   expect(queue.shift()).toBeUndefined()
 })
 
-test('a run put back goes before the others of its priority, and after those above', () => {
+test('a requeued run is first within its priority', () => {
   const queue = new RunQueue<TestRun>('a')
   for (const handle of [1, 2]) queued(queue, handle)
   queued(queue, 3, 1)
@@ -44,7 +44,7 @@ test('a run put back goes before the others of its priority, and after those abo
   expect([queue.shift(), queue.shift(), queue.shift()].map(run => run?.id)).toEqual(['r3', 'back', 'r1'])
 })
 
-test('forwarded runs and others go by priority, then in turns; where forwarded runs may not go they are passed over', () => {
+test('forwarded and own runs alternate within a priority, and shiftOwn skips forwarded runs', () => {
   const queue = new RunQueue<TestRun>('a')
   const forwardedRuns = [1, 3, 6].map(handle => queued(queue, handle, 0, true))
   for (const handle of [2, 4, 5]) queued(queue, handle)
@@ -61,7 +61,7 @@ test('forwarded runs and others go by priority, then in turns; where forwarded r
   expect([queue.waiting, queue.length]).toEqual([0, 0])
 })
 
-test('with forwarded runs, the entries of withdrawn runs stay few as well', () => {
+test('entries of withdrawn runs stay bounded with forwarded runs too', () => {
   const queue = new RunQueue<TestRun>('a')
   const forwarded = queued(queue, 1, 0, true)
   const kept = [queued(queue, 2), forwarded]
@@ -73,7 +73,7 @@ test('with forwarded runs, the entries of withdrawn runs stay few as well', () =
   expect(queue.waiting).toBe(0)
 })
 
-test('tenants take turns, and the runs of one go in their order', () => {
+test('tenants are served round-robin, each in FIFO order', () => {
   const queue = new RunQueue<TestRun>('a')
   let handle = 0
   const add = (tenant: string | undefined, count: number): void => {
@@ -93,7 +93,7 @@ test('tenants take turns, and the runs of one go in their order', () => {
   expect([queue.waitingOf('flood'), queue.waitingOf('b'), queue.waitingOf(undefined)]).toEqual([996, 0, 0])
 })
 
-test('a tenant that is not admitted is set aside until it may go on, and asked about once', () => {
+test('a tenant that is not admitted is checked once and skipped until it is resumed', () => {
   const queue = new RunQueue<TestRun>('a')
   for (const [i, tenant] of ['x', 'x', 'y', 'y'].entries()) {
     const run = new TestRun(`${tenant}${i}`, 'a', { tenant })
@@ -113,7 +113,7 @@ test('a tenant that is not admitted is set aside until it may go on, and asked a
   expect(queue.length).toBe(0)
 })
 
-test('while urgent runs come without end, some of the others go as well', () => {
+test('a stream of high-priority runs does not starve lower priorities', () => {
   const queue = new RunQueue<TestRun>('a')
   for (let handle = 1; handle <= 3; handle++) queued(queue, handle, -handle)
   const taken: number[] = []

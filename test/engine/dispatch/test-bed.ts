@@ -1,7 +1,4 @@
-/**
- * A dispatcher with a host that writes down what it is told, workers that speak the worker protocol by hand, and a
- * clock that is turned by hand.
- */
+/** A dispatcher fixture with a host that records its calls, scripted workers and a manual clock. */
 
 import { Dispatcher } from '../../../src/engine/dispatch/dispatcher.ts'
 import type {
@@ -31,7 +28,7 @@ export interface RunOptions {
   readonly payloadBytes?: number
   readonly isForwarded?: boolean
   readonly tenant?: string | undefined
-  /** It goes through the gate of the limit. */
+  /** Whether the run must pass the limit gate. */
   readonly isLimited?: boolean
 }
 
@@ -64,7 +61,7 @@ export class TestRun implements DueRun {
   }
 }
 
-/** A limit, as a gate: so many runs are with workers at a time. */
+/** A gate that limits the number of concurrent runs. */
 export class LimitGate implements RunGate<TestRun> {
   readonly running = new Set<TestRun>()
   readonly #max: number
@@ -103,13 +100,13 @@ export class LimitGate implements RunGate<TestRun> {
 
 type Claim = (run: TestRun, done: (go: boolean) => void) => void
 
-/** What the host was told, and of which run. */
+/** A recorded host callback and its run ID. */
 export type HostCall = [what: string, run: string]
 
 export class TestBed {
   readonly clock = new ManualClock()
   readonly calls: HostCall[] = []
-  /** The answers to claims that are being written, oldest first. */
+  /** Callbacks of pending claims, oldest first. */
   readonly claims: Array<(go: boolean) => void> = []
   claimsAtOnce = false
   readonly refused: string[] = []
@@ -149,14 +146,14 @@ export class TestBed {
     return worker
   }
 
-  /** New runs, named by their handler and one running number. */
+  /** Offers new runs. Each ID is the handler name plus a sequence number. */
   offer(count: number, name: string, options: RunOptions = {}): TestRun[] {
     const runs = Array.from({ length: count }, () => new TestRun(`${name}${++this.#runCount}`, name, options))
     for (const run of runs) this.dispatcher.offer(run)
     return runs
   }
 
-  /** Ends the turn; which runs the worker got. */
+  /** Ends the turn and returns the IDs of the runs that the worker received. */
   turn(worker: FakeWorker): string[] {
     this.dispatcher.flush()
     return worker.take()
@@ -204,10 +201,10 @@ function writeTestRun(run: TestRun, out: ByteWriter, handle: number, handler: nu
   )
 }
 
-/** The other end of a connection: it does nothing by itself. */
+/** The worker end of a connection, driven by the test. */
 export class FakeWorker {
   readonly connection: WorkerConnection<TestRun>
-  /** What it holds, by handle, oldest first. */
+  /** The attempts in flight by handle, oldest first. */
   readonly held = new Map<number, { readonly id: string; readonly name: string }>()
   readonly aborts: string[] = []
   runsMessages = 0
@@ -226,7 +223,7 @@ export class FakeWorker {
     this.#names = handlers.map(({ name }) => name)
   }
 
-  /** Reads what the turn has for it: the ids of new runs. */
+  /** Reads the pending messages and returns the IDs of new runs. */
   take(): string[] {
     const out = new ByteWriter()
     this.connection.takeOutgoing(out)
@@ -259,7 +256,7 @@ export class FakeWorker {
     return [...this.held.values()].find(each => each.id === id)?.name
   }
 
-  /** Completes the oldest of what it holds: so many, or all. */
+  /** Completes the oldest `count` attempts, or all by default. */
   answer(count = Number.POSITIVE_INFINITY): void {
     for (const handle of [...this.held.keys()].slice(0, count)) this.outcome(handle)
   }
@@ -325,7 +322,7 @@ export class ManualClock implements Clock {
     return this.#timers.size
   }
 
-  /** Time passes, and the timers that are due run, in their order. */
+  /** Advances the clock and fires due timers in order. */
   advance(ms: number): void {
     const until = this.#at + ms
     for (;;) {

@@ -56,7 +56,7 @@ function recordOf(name: string, tags: readonly string[] = []): TaskRecord {
   return new TaskRecord(`of-${name}`, 0, 1, true, new Definition(new ByteReader(bytes), bytes.length))
 }
 
-/** So many attempts start in one turn. */
+/** Starts `count` attempts in one turn. */
 function start(record: TaskRecord, count = 1): void {
   for (let i = 0; i < count; i++)
     if (eventPublisher.wants(record.definition.name)) eventPublisher.started(record, new Run(i, false))
@@ -64,7 +64,7 @@ function start(record: TaskRecord, count = 1): void {
 
 const numbers = () => sent.map(({ first, events }) => [first, events.length])
 
-test('makes no event while nobody listens, and tells when somebody does', () => {
+test('run events are produced only while they have a subscriber', () => {
   const mail = recordOf('mail')
   expect(eventPublisher.wants('mail')).toBe(false)
   eventPublisher.heard('events', true)
@@ -80,7 +80,7 @@ test('makes no event while nobody listens, and tells when somebody does', () => 
   expect(mail.id).toBe('of-mail')
 })
 
-test('sends the first event at once, then at most twenty batches a second', async () => {
+test('sends the first event immediately, then about twenty batches per second', async () => {
   eventPublisher.heard('runs', true)
   const mail = recordOf('mail', ['eu'])
   start(mail)
@@ -102,7 +102,7 @@ test('sends the first event at once, then at most twenty batches a second', asyn
   expect(sent.reduce((sum, { events }) => sum + events.length, 0)).toBe(501)
 })
 
-test('drops what is too much, and its number tells how much that was, also when nothing follows', async () => {
+test('drops excess events and reveals the gap in the sequence numbers, even if no event follows', async () => {
   eventPublisher.heard('runs', true)
   start(recordOf('mail'), 10_000)
   await clock.advanceBy(200)
@@ -115,7 +115,7 @@ test('drops what is too much, and its number tells how much that was, also when 
   expect(numbers().at(-1)).toEqual([10_000, 1])
 })
 
-test('who listens to one handler misses nothing because of another', async () => {
+test('a busy handler does not cause drops for subscribers of another handler', async () => {
   eventPublisher.heard('runs', true)
   eventPublisher.heard('runs/mail', true)
   start(recordOf('bulk'), 5000)
@@ -123,11 +123,11 @@ test('who listens to one handler misses nothing because of another', async () =>
   await clock.advanceBy(200)
   const ofMail = sent.filter(({ topic }) => topic === 'runs/mail')
   expect(ofMail.map(({ first, events }) => [first, events.length])).toEqual([[0, 3]])
-  // Of all runs each has its number, sent or not.
+  // On the `runs` topic, dropped events also consume sequence numbers.
   expect(sent.filter(({ topic }) => topic === 'runs').at(-1)?.first).toBe(5003)
 })
 
-test('a time without listeners is a gap for who listens still', async () => {
+test('a period without subscribers leaves a gap in the sequence numbers', async () => {
   eventPublisher.heard('runs', true)
   start(recordOf('mail'))
   await clock.advanceBy(100)

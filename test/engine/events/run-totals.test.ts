@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { HANDLERS_MAX, OTHER, RunTotals } from '../../../src/engine/events/events.ts'
 
-test('handlers beyond the bound are counted together, and none is lost', () => {
+test('handlers beyond HANDLERS_MAX are counted in the overflow bucket', () => {
   const totals = new RunTotals()
   const names = Array.from({ length: HANDLERS_MAX + 50 }, (_, i) => `handler-${i}`)
   for (let round = 0; round < 3; round++) for (const name of names) totals.of(name).ends.completed++
@@ -11,7 +11,7 @@ test('handlers beyond the bound are counted together, and none is lost', () => {
   expect(counts.get('handler-0')).toBe(3)
 })
 
-test('a handler with the name of all others is counted with them', () => {
+test('a handler named like the overflow bucket is counted in that bucket', () => {
   const totals = new RunTotals()
   totals.of(OTHER).ends.completed++
   for (let i = 0; i < HANDLERS_MAX; i++) totals.of(`handler-${i}`).ends.completed++

@@ -1,4 +1,4 @@
-/** Permits against a count of what runs, while nodes die, are cut off, and ranges move. */
+/** Checks limits against an independent count of runs during crashes, partitions and range moves. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -16,7 +16,7 @@ const strikes = fc.array(
   { maxLength: 12 },
 )
 
-test('never more runs than the limits say go on among most of the nodes, and all come to their end', () => {
+test('the majority side never exceeds a concurrency limit, and all runs finish', () => {
   fc.assert(
     fc.property(
       fc.nat(1_000_000),
@@ -49,7 +49,7 @@ test('never more runs than the limits say go on among most of the nodes, and all
           pass(afterMs)
           const node = world.nodes[at % nodes]
           if (node === undefined) continue
-          // One fault at a time: with a node down a cut leaves no part with most of them.
+          // Inject one fault at a time. With a node down, a partition could leave no majority.
           const isDown = world.nodes.some(({ isUp }) => !isUp)
           if (kind === 'cut' && !isDown) {
             world.cut(parts)
@@ -65,7 +65,7 @@ test('never more runs than the limits say go on among most of the nodes, and all
         for (const node of world.nodes) world.restart(node)
         for (let i = 0; i < 60 && world.nodes.some(isBusy); i++) pass(5000)
         expect(world.nodes.filter(isBusy).map(({ name }) => name)).toEqual([])
-        // Nothing is left over that would keep a node awake.
+        // Idle nodes must have no timers left.
         world.clock.advance(60_000)
         expect(world.clock.pending).toBe(0)
       },
@@ -74,7 +74,7 @@ test('never more runs than the limits say go on among most of the nodes, and all
   )
 })
 
-/** Most handlers that began within the period, wherever that begins. */
+/** Returns the highest number of starts in any window of `periodMs`. */
 function mostWithin(periodMs: number, starts: LimitWorld['starts']): number {
   let most = 0
   for (let from = 0, to = 0; from < starts.length; from++) {
@@ -89,27 +89,30 @@ test.each([
   { max: 10, periodMs: 1000, delayMs: [0, 300], least: 0.6 },
   { max: 3, periodMs: 200, delayMs: [0, 20], least: 0.6 },
   { max: 20, periodMs: 10_000, delayMs: [0, 2000], least: 0.7 },
-] as const)('$max handlers begin within $periodMs ms, and few less, however late and wherever', each => {
-  const { max, periodMs, delayMs, least } = each
-  for (const [seed, nodes] of [1, 3, 5].entries()) {
-    const limit = { all: { rate: { max, periodMs } } }
-    const world = new LimitWorld({ seed: `${seed}`, nodes, limit, tenants: [''], runMs: [1, 50], delayMs })
-    world.clock.advance(4000)
-    for (const node of world.nodes) world.add(node, '', 100 * max)
-    const periods = Math.max(10, 10_000 / periodMs)
-    for (let i = 0; i < periods; i++) {
-      world.clock.advance(periodMs)
-      // Another node counts from here on, which asks the others first.
-      if (nodes > 1 && i === 4) world.move()
+] as const)(
+  'starts approach but never exceed $max per $periodMs ms across the mesh, despite delays',
+  each => {
+    const { max, periodMs, delayMs, least } = each
+    for (const [seed, nodes] of [1, 3, 5].entries()) {
+      const limit = { all: { rate: { max, periodMs } } }
+      const world = new LimitWorld({ seed: `${seed}`, nodes, limit, tenants: [''], runMs: [1, 50], delayMs })
+      world.clock.advance(4000)
+      for (const node of world.nodes) world.add(node, '', 100 * max)
+      const periods = Math.max(10, 10_000 / periodMs)
+      for (let i = 0; i < periods; i++) {
+        world.clock.advance(periodMs)
+        // Move the coordinator. The new one must first query the other nodes.
+        if (nodes > 1 && i === 4) world.move()
+      }
+      expect(mostWithin(periodMs, world.starts)).toBe(max)
+      const lostMs = nodes > 1 ? 3500 : 0
+      expect(world.starts.length).toBeGreaterThan((least * max * (periods * periodMs - lostMs)) / periodMs)
     }
-    expect(mostWithin(periodMs, world.starts)).toBe(max)
-    const lostMs = nodes > 1 ? 3500 : 0
-    expect(world.starts.length).toBeGreaterThan((least * max * (periods * periodMs - lostMs)) / periodMs)
-  }
-})
+  },
+)
 
-// With the last starts of a period its node dies; the one that counts may be that, or another one after it, or itself again.
-test.each([0, 1, 2])('what had begun at node %i before it died counts on', at => {
+// The crashing node has used up the period's starts. That node may or may not be the coordinator.
+test.each([0, 1, 2])('starts on node %i still count against the rate after it crashes', at => {
   for (const isBackSoon of [false, true]) {
     const [max, periodMs] = [10, 10_000]
     const limit = { all: { rate: { max, periodMs } } }

@@ -3,7 +3,7 @@ import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
 import { RateWindow } from '../../../src/engine/limits/rate-window.ts'
 import { ManualClock } from '../dispatch/test-bed.ts'
 
-/** A node that ends its turns by itself, and starts as many runs of `work` as it may. */
+/** Creates a node that flushes automatically. `start` asks to admit one run of `work`. */
 function nodeWith(mesh?: LimitsMesh) {
   const clock = new ManualClock()
   const limits: Limits = new Limits({
@@ -20,7 +20,7 @@ function nodeWith(mesh?: LimitsMesh) {
   return { clock, limits, start }
 }
 
-test('a node that is alone gives itself what the limit allows, and sleeps when nothing runs', () => {
+test('a standalone node grants itself permits up to the limit and has no timers when idle', () => {
   const { clock, limits, start } = nodeWith()
   limits.state('work', { all: { concurrency: 2 } })
   expect(start()).toBe(false)
@@ -42,7 +42,7 @@ test('a node that is alone gives itself what the limit allows, and sleeps when n
   expect(clock.pending).toBe(0)
 })
 
-test('a stricter limit of another process holds as soon as it is heard', () => {
+test('a stricter limit applies as soon as it is received', () => {
   const { clock, limits, start } = nodeWith()
   limits.state('work', { all: { concurrency: 5 } })
   start()
@@ -58,9 +58,9 @@ test('a stricter limit of another process holds as soon as it is heard', () => {
   expect(start()).toBe(true)
 })
 
-// A slow link: the keeper has granted twice before it hears that nothing is needed any more. Without an answer to the second grant it takes
-// the permit for held, for as long as a node may be silent.
-test('each permit that comes when nothing is needed any more is given back', () => {
+// On a slow link, the coordinator can grant twice before it learns that demand has ended. Without a response, it would
+// count the second permit as held until the lease expires.
+test('every permit that arrives after demand has ended is returned', () => {
   const seen: number[] = []
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'keeper' },
@@ -81,7 +81,7 @@ test('each permit that comes when nothing is needed any more is given back', () 
   expect(clock.pending).toBe(0)
 })
 
-test('no stretch of the period has more starts than the rate, however they come', () => {
+test('no sliding window contains more starts than the rate allows', () => {
   const rate = { max: 7, periodMs: 1000 }
   const window = new RateWindow()
   const starts: number[] = []
@@ -95,14 +95,14 @@ test('no stretch of the period has more starts than the rate, however they come'
     expect(starts.filter(each => each >= at && each < at + rate.periodMs).length).toBeLessThanOrEqual(
       rate.max,
     )
-  // And few less than that.
+  // The throughput also stays close to the rate.
   expect(starts.length).toBeGreaterThan(0.9 * 20 * rate.max)
 })
 
 test.each([
-  ['have been told to the keeper', 1000],
-  ['are not yet known to the keeper', 0],
-])('starts that %s count on while the only worker is away', (_, ms) => {
+  ['were reported to the coordinator', 1000],
+  ['were not yet reported to the coordinator', 0],
+])('starts that %s still count while the only worker is disconnected', (_, ms) => {
   const { clock, limits, start } = nodeWith()
   const limit = { all: { rate: { max: 5, periodMs: 3_600_000 } } }
   const startAll = () => {
@@ -125,7 +125,7 @@ test.each([
   expect(startAll()).toBe(5)
 })
 
-/** Of a mesh of one whose keeper can be made to hear all anew. */
+/** Creates a rate-limited one-node mesh. `hearAnew` makes its coordinator collect the state again. */
 function ratedNode(max: number) {
   const mesh: LimitsMesh = {
     ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'here' },
@@ -139,7 +139,7 @@ function ratedNode(max: number) {
     clock.defer(() => limits.flush())
     return limits.admit('work', '', waiting) === 'yes'
   }
-  /** Starts up to `most` of so many waiting runs. */
+  /** Starts up to `most` of the `waiting` runs and returns how many started. */
   const run = (most: number, waiting = most): number => {
     admit(waiting)
     clock.advance(1)
@@ -160,14 +160,14 @@ function ratedNode(max: number) {
   return { clock, limits, run, restartWorker, hearAnew }
 }
 
-test('starts that were granted and not used are free again when the only worker is back', () => {
+test('unused granted starts are available again when the only worker reconnects', () => {
   const { run, restartWorker } = ratedNode(50)
   expect(run(1, 100)).toBe(1)
   restartWorker()
   expect(run(100)).toBe(49)
 })
 
-test('a node tells a keeper anew of the starts from before its worker was away', () => {
+test('a node resends the starts from before a worker restart to the coordinator', () => {
   const { clock, run, restartWorker, hearAnew } = ratedNode(10)
   expect(run(5)).toBe(5)
   clock.advance(1000)
@@ -178,7 +178,7 @@ test('a node tells a keeper anew of the starts from before its worker was away',
   expect(run(10)).toBe(4)
 })
 
-test('a node sleeps once the period is over of a rate that was taken away while runs waited for it', () => {
+test('a rate limit removed while runs wait leaves no timers after its period', () => {
   const { clock, limits, run } = ratedNode(2)
   expect(run(5)).toBe(2)
   limits.state('work', undefined)

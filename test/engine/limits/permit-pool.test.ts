@@ -9,14 +9,14 @@ const ask = (held: number, wants: number, at: number): PermitAsk => ({
   ...{ handler: 'work', bound: { concurrency: 2 }, held, wants, starts: 0, back: 0, seen: 0, at },
 })
 
-test('a node that was started again has none of the permits of before, once their lease is over', () => {
+test('the permits of a restarted node are released when their lease expires', () => {
   let number = 0
   const pool = new PermitPool({ handler: 'work' }, () => ++number)
   pool.hear('a', ask(0, 2, 0), 0)
   pool.balance(0)
   pool.tell()
   expect(pool.taken).toBe(2)
-  // It is live all the time, and says nothing: a new process wants nothing yet.
+  // The node stays live but silent, because its new process needs no permits yet.
   expect(pool.expire(LEASE_MS + 1, LEASE_MS, () => true)).toBe(false)
   pool.ended('a')
   expect(pool.expire(LEASE_MS, LEASE_MS, () => true)).toBe(false)
@@ -24,7 +24,7 @@ test('a node that was started again has none of the permits of before, once thei
   expect(pool.taken).toBe(0)
 })
 
-/** A keeper that has heard of one start of ten an hour. */
+/** Creates a coordinator that has recorded one start under a limit of ten per hour. */
 function keeperWithStart(isAlone: boolean) {
   const time = { now: 0 }
   const keeper = new PermitKeeper({
@@ -37,12 +37,12 @@ function keeperWithStart(isAlone: boolean) {
   return { keeper, time }
 }
 
-test('a node that is about to own the range of a limit keeps the starts that it hears', () => {
+test('a node that is about to become coordinator retains the starts reported to it', () => {
   const { keeper } = keeperWithStart(false)
   expect(keeper.takeCopies()).toMatchObject([{ handler: 'work', starts: [[expect.anything(), [[0, 1]]]] }])
 })
 
-test('a keeper with nobody to tell forgets a limit once its period is over', () => {
+test('a standalone coordinator discards a limit after its period', () => {
   const { keeper, time } = keeperWithStart(true)
   expect(keeper.hasNews).toBe(true)
   time.now = 2 * 3_600_000

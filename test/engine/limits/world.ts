@@ -1,6 +1,6 @@
 /**
- * Nodes that run under one limit, over a network that delays, cuts and heals, with owners that change and nodes that die. The judge knows
- * only which runs go on where, and when each node was last together with most of the others.
+ * Simulates nodes that share one limit, with delays, partitions, crashes and ownership changes. The checker knows only
+ * where runs execute and when each node lost contact with the majority.
  */
 
 import { SeededRandom } from '../../../sim/seeded-random.ts'
@@ -11,13 +11,13 @@ import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
 import { ManualClock } from '../dispatch/test-bed.ts'
 
 const RANGES = 4
-/** How long others take to notice that a node is gone, and own its ranges. */
+/** The time until other nodes detect a failure and take over its ranges. */
 const NOTICE_MS = 4000
 
 interface Running {
   readonly permit: Permit
   readonly tenant: string
-  /** Its node has been cut off from most others since it began, or was then. */
+  /** Whether the node was separated from the majority at any time during the run. */
   wasCutOff: boolean
 }
 
@@ -27,9 +27,9 @@ interface ModelNode {
   waiting: Map<string, number>
   readonly running: Set<Running>
   isUp: boolean
-  /** The part of the network that it is in. */
+  /** The node's side of the partition. */
   part: number
-  /** Grows with each start: what was under way to the process before is lost. */
+  /** The incarnation. Messages addressed to an earlier incarnation are dropped. */
   life: number
   isFlushing: boolean
   reunitedAt: number
@@ -41,24 +41,24 @@ export interface LimitWorldOptions {
   readonly nodes: number
   readonly limit: HandlerLimit
   readonly tenants: readonly string[]
-  /** How long a run takes, ms. */
+  /** The minimum and maximum run duration. */
   readonly runMs: readonly [number, number]
-  /** How long after it was handed out its handler begins, ms. Default: at once. */
+  /** The minimum and maximum delay between dispatch and handler start. There is no delay by default. */
   readonly delayMs?: readonly [number, number]
 }
 
 export class LimitWorld {
   readonly clock = new ManualClock()
   readonly nodes: ModelNode[] = []
-  /** When runs began, by tenant. */
+  /** Every handler start, in order. */
   readonly starts: Array<{ readonly at: number; readonly tenant: string; readonly node: string }> = []
   ended = 0
   readonly #options: LimitWorldOptions
   readonly #random: SeededRandom
-  /** By part of the network: the owner of each range. */
+  /** The owner of each range, per side of the partition. */
   readonly #owners = new Map<number, Array<string | undefined>>()
   #changes = 0
-  /** By pair of nodes: when the latest message arrives. */
+  /** The arrival time of the latest message, per pair of nodes. */
   readonly #arrivals = new Map<string, number>()
 
   constructor(options: LimitWorldOptions) {
@@ -81,7 +81,7 @@ export class LimitWorld {
     return min + Math.floor(this.#random.float() * (max - min + 1))
   }
 
-  /** So many runs are due at a node. */
+  /** Makes `count` runs due on a node. */
   add(node: ModelNode, tenant: string, count: number): void {
     if (!node.isUp) return
     node.waiting.set(tenant, (node.waiting.get(tenant) ?? 0) + count)
@@ -115,7 +115,7 @@ export class LimitWorld {
     this.#changed()
   }
 
-  /** Ranges go to other nodes though all live, as when a node joins. */
+  /** Moves ranges between live nodes, as a join does. */
   move(): void {
     this.#settle(++this.#changes)
   }
@@ -126,8 +126,8 @@ export class LimitWorld {
   }
 
   /**
-   * The runs that count: not those whose node was cut off from most others meanwhile, as the others could not know of them. Undefined: of
-   * all tenants.
+   * Counts the active runs of one tenant, or of all if undefined. Excludes runs whose node lost the majority, because
+   * the majority cannot know about them.
    */
   counted(tenant: string | undefined): number {
     let count = 0
@@ -138,7 +138,7 @@ export class LimitWorld {
     return count
   }
 
-  /** Runs that began at a node after it was cut off, and its lease was over. */
+  /** The number of runs that started on a minority node after its lease had expired. */
   get late(): number {
     return this.#late
   }
@@ -158,7 +158,7 @@ export class LimitWorld {
     this.clock.setTimer(NOTICE_MS, () => change === this.#changes && this.#settle(change))
   }
 
-  /** Each part agrees on its owners: those who lose a range know before others get it. */
+  /** Assigns owners on each side. Old owners release their ranges before new owners acquire them. */
   #settle(change: number): void {
     for (const part of new Set(this.nodes.map(each => each.part))) {
       const members = this.nodes.filter(each => each.isUp && each.part === part)
@@ -220,7 +220,7 @@ export class LimitWorld {
       node.life === life &&
       target.life === targetLife
     const text = JSON.stringify(request)
-    // What one node says to another comes in its order, as over a connection.
+    // Messages between two nodes arrive in order, as on a connection.
     const pair = `${node.name} ${to}`
     const now = this.clock.monotonic()
     const delayMs = Math.max(this.between(0, 30), (this.#arrivals.get(pair) ?? 0) - now)

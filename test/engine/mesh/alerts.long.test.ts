@@ -1,4 +1,4 @@
-/** Alerts of a mesh: each incident is told once, whoever sees it, and whoever dies meanwhile. */
+/** A mesh sends one alert per incident, regardless of which nodes observe it or crash. */
 
 import { afterEach, expect, test } from 'vitest'
 import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
@@ -24,7 +24,7 @@ const noting: Deliver = async (node, message) => {
   sent.push({ ...message, by: node.number })
 }
 
-/** What the engine's thread does for its node. */
+/** Starts the alert monitor, as the engine thread does. */
 function watch(node: BedNode, deliver = noting): void {
   watchAlerts(node.engine, {
     clock: bed.clock,
@@ -47,7 +47,7 @@ async function setAlert(options: AlertOptions): Promise<void> {
 
 const kinds = (): string[] => sent.map(({ kind }) => kind)
 
-test('a handler that fails at every node is told of once, and again after an hour', async () => {
+test('a handler that fails on every node causes one alert, and another after an hour', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
@@ -67,7 +67,7 @@ test('a handler that fails at every node is told of once, and again after an hou
   expect(sent).toHaveLength(2)
 })
 
-test('what a node was about to tell when it died is told by another', async () => {
+test('another node sends the alert if the sender crashes', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
@@ -86,14 +86,14 @@ test('what a node was about to tell when it died is told by another', async () =
   expect(sent).toMatchObject([{ kind: 'failed', subject: 'bad', text: expect.stringContaining('no') }])
 })
 
-test('what a node sees and may not tell is told by one that may', async () => {
+test('an alert that one node is not allowed to send is sent by another', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
   })
   const refused: number[] = []
   await founded({ command: 'page-ops', on: ['failed'] }, async (node, message) => {
-    // Whichever is first is the one that may not, and so is the owner.
+    // Reject delivery on the task owner and on the first node that tries.
     if (node.number !== 0 && refused.some(each => each !== node.number)) return noting(node, message)
     refused.push(node.number)
     throw Object.assign(new Error('not allowed on this node'), { retryable: false })
@@ -111,7 +111,7 @@ test('what a node sees and may not tell is told by one that may', async () => {
   expect(sent).toHaveLength(2)
 })
 
-test('a task that its owner does not begin is told of by a node that keeps a copy', async () => {
+test('a replica reports a task that its owner does not start', async () => {
   bed = new MeshBed(3, { routed: true })
   await bed.found()
   for (const node of bed.nodes) if (node !== bed.ownerOf('backup')) watch(node)
@@ -126,7 +126,7 @@ test('a task that its owner does not begin is told of by a node that keeps a cop
   expect(sent).toMatchObject([{ kind: 'never-ran', subject: 'backup' }])
 })
 
-test('after an outage of all nodes one report says what was missed and caught up', async () => {
+test('a full outage causes one alert that counts the runs caught up', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
@@ -141,7 +141,7 @@ test('after an outage of all nodes one report says what was missed and caught up
   expect(sent[0]?.text).toMatch(/all 3 nodes were down: 20 runs were caught up, up to \d+ min late/)
 })
 
-test('a node that is cut off from all others tells what it sees itself, and once', async () => {
+test('each side of a partition reports missing replicas at most once', async () => {
   bed = new MeshBed(3, { routed: true })
   await founded({ url: 'http://127.0.0.1/x', on: ['copies'] })
   const [one, ...others] = bed.nodes as [BedNode, ...BedNode[]]
@@ -154,7 +154,7 @@ test('a node that is cut off from all others tells what it sees itself, and once
   expect(sent.filter(({ by }) => by === one.number).length).toBeLessThanOrEqual(1)
 })
 
-test('what one cause brings at all nodes is one message, and so is its end', async () => {
+test('failures with a common cause produce one alert and one resolution', async () => {
   bed = new MeshBed(3, { routed: true })
   let isDown = false
   bed.handle('sync', () => {
@@ -184,7 +184,7 @@ test('what one cause brings at all nodes is one message, and so is its end', asy
   expect(sent.slice(2).map(({ isOver, incidents }) => [isOver, incidents?.length])).toEqual([[undefined, 13]])
 })
 
-test('what failed before an alert was set is told, unless it has succeeded since', async () => {
+test('a new alert reports earlier failures unless the task has since succeeded', async () => {
   bed = new MeshBed(3, { routed: true })
   let isDown = true
   bed.handle('sync', run => {
@@ -204,7 +204,7 @@ test('what failed before an alert was set is told, unless it has succeeded since
   ])
 })
 
-test('nodes that are started again one after the other are no incident', async () => {
+test('a rolling restart causes no alert', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
@@ -221,7 +221,7 @@ test('nodes that are started again one after the other are no incident', async (
   expect(sent).toEqual([])
 })
 
-test('a node whose disk is full says so, and when that is over', async () => {
+test('a full disk causes an alert and then a resolution', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
@@ -236,7 +236,7 @@ test('a node whose disk is full says so, and when that is over', async () => {
   expect(sent.slice(1)).toMatchObject([{ kind: 'disk', isOver: true }])
 })
 
-test('where no store takes anything one node tells it for all, and that it is over', async () => {
+test('full disks on all nodes cause one alert and one resolution', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
@@ -258,10 +258,10 @@ async function restartAll(): Promise<void> {
   await bed.settled()
 }
 
-/** Which messages came: of what, and whether they tell its end. */
+/** Returns the kind of each sent alert, with "over" appended for a resolution. */
 const told = (): string[] => sent.map(({ kind, isOver }) => (isOver === true ? `${kind} over` : kind))
 
-test('a run that hangs is told to be over once it has run, and not because all nodes were started again', async () => {
+test('an alert for a hung run is resolved by a successful run, not by a mesh restart', async () => {
   bed = new MeshBed(3, { routed: true })
   let hangs = false
   bed.handle('backup', () => (hangs ? new Promise(() => undefined) : undefined))
@@ -282,7 +282,7 @@ test('a run that hangs is told to be over once it has run, and not because all n
   expect(sent).toHaveLength(2)
 })
 
-test('each outage that was told is over once, also where all nodes were stopped soon after it', async () => {
+test('each reported storage outage is resolved once, even across a mesh restart', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ ...ALL, on: ['disk'] })
@@ -307,7 +307,7 @@ test('each outage that was told is over once, also where all nodes were stopped 
   }
 })
 
-test('a database that is away, with all that nodes say, is told of by one of three, and its end also if all are started again', async () => {
+test('a database outage that isolates all nodes is reported once and resolved after a mesh restart', async () => {
   let isAway = false
   const unlessAway = <T>(act: () => Promise<T>): Promise<T> =>
     isAway ? Promise.reject(new CarillonError('STORE_UNREACHABLE', 'the server does not answer')) : act()
@@ -342,7 +342,7 @@ test('a database that is away, with all that nodes say, is told of by one of thr
   expect(told()).toEqual(['disk', 'disk over'])
 })
 
-test('the end is told by another node where the one that told the beginning is gone', async () => {
+test('another node sends the resolution if the sender of the alert has crashed', async () => {
   bed = new MeshBed(3, { routed: true })
   let isDown = true
   bed.handle('sync', () => {
@@ -359,7 +359,7 @@ test('the end is told by another node where the one that told the beginning is g
   expect(sent[1]?.by).not.toBe(sent[0]?.by)
 })
 
-test('what a receiver that is away can not take comes once it is back, in order, and nothing that has passed untold', async () => {
+test('a recovered receiver gets the pending alerts in order, except for conditions that have cleared', async () => {
   bed = new MeshBed(3, { routed: true })
   let isAway = true
   let isDown = true
@@ -381,7 +381,7 @@ test('what a receiver that is away can not take comes once it is back, in order,
   expect(told()).toEqual(['failed', 'failed over'])
 })
 
-test('a node that takes its time to close is no incident', async () => {
+test('a slow graceful shutdown causes no alert', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('long', run => new Promise(resolve => run.signal.addEventListener('abort', resolve)))
   await founded(ALL)
@@ -399,7 +399,7 @@ test('a node that takes its time to close is no incident', async () => {
   expect(sent).toEqual([])
 })
 
-test('what a node told while it began to close is not told again', async () => {
+test('an alert sent during shutdown is not sent again', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('bad', () => {
     throw new Error('no')
@@ -423,7 +423,7 @@ test('what a node told while it began to close is not told again', async () => {
   expect(told()).toEqual(['failed'])
 })
 
-test('an end that an earlier version left ready in the store is told only if it is one', async () => {
+test('unsent messages stored by an earlier version are not sent unless they are still true', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('backup', () => {
     throw new Error('refused')
@@ -442,7 +442,7 @@ test('an end that an earlier version left ready in the store is told only if it 
   expect(sent).toEqual([])
 })
 
-test('runs that wait for their rate are not late, and no sign of an outage after a restart of all nodes', async () => {
+test('rate-limited runs cause no lateness or outage alert, even after a mesh restart', async () => {
   bed = new MeshBed(3, { routed: true })
   await founded(ALL)
   const serve = (): void => {
@@ -458,7 +458,7 @@ test('runs that wait for their rate are not late, and no sign of an outage after
   expect(sent).toEqual([])
 })
 
-test('a freeze is no incident, nor is what is late for it; a handler that stays away after it is one', async () => {
+test('a freeze causes no alert, but a handler that is still missing afterwards does', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await founded({ url: 'http://127.0.0.1/x' })
@@ -473,7 +473,7 @@ test('a freeze is no incident, nor is what is late for it; a handler that stays 
   expect(sent).toMatchObject([{ kind: 'never-ran', subject: 'away' }])
 })
 
-test('a task that waits for one that has failed is late, unless it has a completion of that', async () => {
+test('a task is reported late when a dependency fails, unless that dependency completed earlier', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   bed.handle('load', run => {
@@ -499,7 +499,7 @@ test('a task that waits for one that has failed is late, unless it has a complet
   ])
 })
 
-test('a calendar that ends within 60 days is told of once, by an alert that was set for all kinds', async () => {
+test('a default alert reports once that a calendar ends within 60 days', async () => {
   bed = new MeshBed(3, { routed: true })
   await founded({ url: 'http://127.0.0.1/x', again: '1m' })
   const { calendars } = (bed.nodes[0] as BedNode).api as unknown as LocalNode

@@ -1,7 +1,4 @@
-/**
- * A mesh of shipped engines in virtual time, each with the shipped front door, over the simulated network and disks.
- * A call goes from node to node until one owns the task.
- */
+/** A mesh fixture that runs production engines and the public API in virtual time, on a simulated network and disks. */
 
 import type { Worker as Thread } from 'node:worker_threads'
 import { expect } from 'vitest'
@@ -29,7 +26,7 @@ import { settledWithin } from '../../support/settled.ts'
 export const BEGAN_AT = Date.UTC(2025, 0, 1)
 export const RANGES = 16
 
-/** A handler was entered. Instants are ms since BEGAN_AT. */
+/** A handler invocation. Times are milliseconds since BEGAN_AT. */
 export interface Entered {
   readonly node: number
   readonly task: string
@@ -45,23 +42,23 @@ interface BedHandler {
 }
 
 export interface MeshBedOptions {
-  /** How long ended records are kept that not all have heard of, ms. */
+  /** How long finished records are retained while some replica has not received them. */
   readonly endedKeepMs?: number
   readonly seed?: string
   readonly replicas?: number
-  /** Other nodes take over the store of one that is gone. */
+  /** Whether other nodes can open the store of a failed node. */
   readonly isAdoptable?: boolean
   readonly forgetAfterMs?: number
   readonly segmentChangesMax?: number
   readonly history?: Partial<typeof DEFAULT_OPTIONS.store.history>
   readonly engine?: Partial<typeof DEFAULT_OPTIONS>
-  /** A node sends calls on to whoever acts, as it does for users; else it refuses what is not its own. */
+  /** Whether nodes forward calls to the owner, as in production. Otherwise non-owners reject calls. */
   readonly routed?: boolean
-  /** Nodes without a disk, by their numbers. */
+  /** The indexes of nodes that use an in-memory store. */
   readonly inMemory?: readonly number[]
-  /** What stands between an engine and its store. */
+  /** Wraps each engine's store, for example to inject faults. */
   readonly through?: (store: Store) => Store
-  /** What the nodes are called, by their numbers. */
+  /** Node names, by node index. */
   readonly names?: readonly string[]
 }
 
@@ -94,7 +91,7 @@ export class BedNode {
     this.disk = this.#emptyDisk()
   }
 
-  /** Its store takes no writes for a while. */
+  /** Makes writes fail while `isFull` is true. */
   fillDisk(isFull: boolean): void {
     this.disk.full(isFull)
   }
@@ -150,7 +147,7 @@ export class BedNode {
       })
   }
 
-  /** Another process with handlers, besides the one that has the API. Returns a function that disconnects it. */
+  /** Attaches an additional worker. Returns a function that disconnects it. */
   addWorker(name: string, handlers: Record<string, Handler>): () => void {
     const random = new SeededRandom(`${this.#bed.seed} worker ${name}`)
     return this.#attach(this.#process as SimulatedProcess, random, name, handlers).disconnect
@@ -191,7 +188,7 @@ export class BedNode {
     return new Promise(resolve => this.#process?.clock.setTimer(ms, resolve))
   }
 
-  /** The process stands still, or goes on. */
+  /** Suspends or resumes the process. */
   pause(isPaused: boolean): void {
     this.#process?.stop(isPaused)
   }
@@ -240,7 +237,7 @@ export class MeshBed {
     return this.clock.now() - BEGAN_AT
   }
 
-  /** `at`: the only nodes that have it. */
+  /** Registers a handler on all nodes, or only on those listed in `at`. */
   handle(name: string, act: BedHandler['act'] = () => undefined, at?: readonly number[]): void {
     this.#handlers.set(name, { act, at })
   }
@@ -264,7 +261,7 @@ export class MeshBed {
     return handlers
   }
 
-  /** Founds the mesh with all nodes, and waits until each range has one that acts. */
+  /** Bootstraps the mesh and waits until each range has an owner. */
   async found(): Promise<void> {
     const join = this.nodes.map(({ host }) => host.address)
     for (const node of this.nodes) await this.done(node.start({ join, expect: this.nodes.length }), 5000)
@@ -275,7 +272,7 @@ export class MeshBed {
     await this.done(node.start({ join: this.nodes.map(({ host }) => host.address) }), 5000)
   }
 
-  /** Each range has exactly one node that acts, sure of itself. */
+  /** Waits until each range has exactly one owner, and that owner knows that it has all acknowledged changes. */
   async settled(limitMs = 60_000): Promise<void> {
     const isSettled = (): boolean => {
       for (let range = 0; range < RANGES; range++) if (this.actingFor(range).length !== 1) return false
@@ -300,7 +297,7 @@ export class MeshBed {
     return owner as BedNode
   }
 
-  /** A call at whoever takes it. */
+  /** Tries the call on each node until one accepts it. */
   async call<T>(act: (node: Node) => Promise<T>, limitMs = 20_000): Promise<T> {
     const until = this.now + limitMs
     for (;;) {
@@ -325,7 +322,7 @@ export class MeshBed {
     return settledWithin(this.clock, promise, limitMs, () => ` (${this.failures.join()})`)
   }
 
-  /** What the listed stores have of a range: the texts of its records, store by store. */
+  /** Returns the records of a range as text, by node index. */
   async recordsOf(range: number): Promise<Map<number, string>> {
     const texts = new Map<number, string>()
     for (const node of this.up) {
@@ -337,7 +334,7 @@ export class MeshBed {
     return texts
   }
 
-  /** All stores of each list have the same. */
+  /** Asserts that each range has the expected number of replicas and that they are equal. */
   async expectConverged(replicas = this.options.replicas ?? 3): Promise<void> {
     for (let range = 0; range < RANGES; range++) {
       const texts = await this.recordsOf(range)

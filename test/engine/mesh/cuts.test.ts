@@ -1,4 +1,4 @@
-/** What callers are told when copies, or the owner, are out of reach; and what comes of it at the heal. */
+/** Tests the responses to callers during a network partition, and the state after it heals. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -12,7 +12,7 @@ afterEach(async () => {
   await bed.stop()
 })
 
-/** Nothing passes between these and the others, either way. */
+/** Partitions these nodes from the others in both directions. */
 function cutOff(...nodes: BedNode[]): void {
   const others = bed.nodes.filter(node => !nodes.includes(node))
   bed.switch.partition(
@@ -21,7 +21,7 @@ function cutOff(...nodes: BedNode[]): void {
   )
 }
 
-test('who does not act for a task refuses it, and says who does', async () => {
+test('a non-owner rejects a call and names the owner', async () => {
   bed = new MeshBed(3)
   await bed.found()
   const owner = bed.ownerOf('t')
@@ -35,7 +35,7 @@ test('who does not act for a task refuses it, and says who does', async () => {
   await bed.done(owner.api.schedule({ name: 'work', id: 't', after: 60_000 }))
 })
 
-test('a node that is cut off answers nothing as done, and what it wrote is there after the heal', async () => {
+test('an isolated owner rejects with NOT_DURABLE, and its write survives the partition', async () => {
   bed = new MeshBed(3)
   bed.handle('work')
   await bed.found()
@@ -47,7 +47,7 @@ test('a node that is cut off answers nothing as done, and what it wrote is there
   await bed.settled()
   await bed.advance(5000)
   await bed.expectConverged()
-  // The same again tells what became of it.
+  // Repeating the call shows that the task exists.
   expect((await bed.call(node => node.schedule({ name: 'work', id: 't', after: 90_000 }))).status).not.toBe(
     'created',
   )
@@ -59,7 +59,7 @@ test('a message that is sent again after NOT_DURABLE arrives once', async () => 
   bed = new MeshBed(3)
   const came: unknown[] = []
   bed.handle('listen', async run => {
-    // It is entered again after each wait.
+    // The handler is replayed after each wait.
     came.length = 0
     for (;;) came.push(await (run as unknown as Run).waitFor('go'))
   })
@@ -77,7 +77,7 @@ test('a message that is sent again after NOT_DURABLE arrives once', async () => 
   expect(came).toEqual([1, 2, 2])
 })
 
-test('each side of a cut may fire what both have; the records are one after the heal', async () => {
+test('both sides of a partition may run a task, and replicas converge afterwards', async () => {
   bed = new MeshBed(5)
   bed.handle('work')
   await bed.found()
@@ -95,12 +95,12 @@ test('each side of a cut may fire what both have; the records are one after the 
   for (let range = 0; range < RANGES; range++) expect(bed.actingFor(range)).toHaveLength(1)
 })
 
-test('trace 21: a take-over leaves the attempt of a live node alone, and its end is written where it ran', async () => {
+test('a new owner lets an attempt on a live node finish', async () => {
   bed = new MeshBed(3)
   bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
   await bed.found()
   const owner = bed.ownerOf('long')
-  // The first of the list comes back, and takes over what another began meanwhile.
+  // The preferred owner restarts and takes the range back while another node runs the attempt.
   owner.crash()
   await bed.advance(5000)
   await bed.call(node => node.schedule({ name: 'slow', id: 'long', after: 100 }))
@@ -115,7 +115,7 @@ test('trace 21: a take-over leaves the attempt of a live node alone, and its end
   expect((await bed.done(owner.api.runs('long')))[0]).toMatchObject({ state: 'completed', attempt: 1 })
 })
 
-test('who leaves hands everything over first, and is missed by nobody', async () => {
+test('a leaving node hands over all tasks, and each runs once', async () => {
   bed = new MeshBed(4, { segmentChangesMax: 8 })
   bed.handle('work')
   await bed.found()
@@ -133,7 +133,7 @@ test('who leaves hands everything over first, and is missed by nobody', async ()
   )
 })
 
-test('to stop all nodes one after another costs no attempt', async () => {
+test('stopping all nodes in sequence uses up no attempt', async () => {
   bed = new MeshBed(3)
   bed.handle('work')
   await bed.found()
@@ -146,17 +146,17 @@ test('to stop all nodes one after another costs no attempt', async () => {
   expect(bed.entered.map(({ attempt }) => attempt)).toEqual([1])
 })
 
-test('a follow-up that was made in a cut is not made again there, however long it lasts', async () => {
+test('a follow-up is not duplicated on an isolated node during a long partition', async () => {
   bed = new MeshBed(3, { segmentChangesMax: 8 })
   bed.handle('first', async run => {
     for (let i = 0; i < 20; i++) await run.schedule({ name: 'second' })
   })
-  // Before others have copies of it, so its range cannot say that it has it.
+  // Isolate the node before the follow-up is replicated, so that it cannot be acknowledged.
   bed.handle('second', (_, node: BedNode) => node === alone && cutOff(alone))
   bed.handle('tick')
   await bed.found()
   const alone = bed.ownerOf('parent')
-  // Requests are forgotten after a minute, as segments of the journal end.
+  // Keep the journal rotating, because request IDs older than a minute expire when a segment ends.
   await bed.done(alone.api.schedule({ name: 'tick', every: 1000 }))
   await bed.done(alone.api.schedule({ name: 'first', id: 'parent', after: 10 }))
   await bed.advance(80_000)
@@ -165,7 +165,7 @@ test('a follow-up that was made in a cut is not made again there, however long i
   expect(new Set(here.map(({ task }) => task)).size).toBe(here.length)
 })
 
-test('a follow-up of another range is not there as long as the end of its run can be lost', async () => {
+test("a follow-up in another range is not created until its parent's completion is durable", async () => {
   bed = new MeshBed(3)
   bed.handle('first', async (run, node: BedNode) => {
     cutOff(node)
@@ -184,7 +184,7 @@ test('a follow-up of another range is not there as long as the end of its run ca
 })
 
 test.each([1, 2, 4])(
-  'of follow-ups of 1.2 MB none runs if their node dies %i ms after they were asked for, with the end of the run',
+  '1.2 MB of follow-ups commit atomically with their run if the node crashes after %i ms',
   async ms => {
     bed = new MeshBed(3)
     let dying: BedNode | undefined
@@ -200,7 +200,7 @@ test.each([1, 2, 4])(
     await bed.advance(30_000)
     const runs = (name: string): number =>
       bed.entered.filter(({ task }) => task.includes('/') === (name === 'work')).length
-    // Either the first attempt has ended, with all of them, or a second one, which asks for none.
+    // Either the first attempt completed with all follow-ups, or a second attempt completed with none.
     expect([
       [1, 12],
       [2, 0],
@@ -208,7 +208,7 @@ test.each([1, 2, 4])(
   },
 )
 
-test('who waits for a result is told when its end has too few copies, and learns it later', async () => {
+test('result() rejects with NOT_DURABLE on an isolated owner, and the completion survives', async () => {
   bed = new MeshBed(3)
   bed.handle('slow', (_, node: BedNode) => node.sleep(3000))
   await bed.found()
@@ -225,7 +225,7 @@ test('who waits for a result is told when its end has too few copies, and learns
   expect(await bed.done(bed.ownerOf('t').api.runs('t'))).toMatchObject([{ state: 'completed' }])
 })
 
-test('an attempt goes on here though another node has failed at the same run meanwhile', async () => {
+test('replicas converge if an attempt outlasts a failed attempt on the other side of a partition', async () => {
   bed = new MeshBed(3)
   let entered = 0
   bed.handle('flaky', (_, node: BedNode) => {
@@ -244,7 +244,7 @@ test('an attempt goes on here though another node has failed at the same run mea
   expect(entered).toBe(2)
   bed.switch.heal()
   await bed.settled()
-  // It runs into its timeout, with the other's word in the record.
+  // The attempt times out while the record holds the other node's failure.
   await bed.advance(25_000)
   expect(bed.up).toHaveLength(3)
   await bed.expectConverged()

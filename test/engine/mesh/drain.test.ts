@@ -1,4 +1,4 @@
-/** Leaving a mesh of whole engines: what is held goes to the others first, and comes back with nobody. */
+/** A draining node hands its data to the other members before it leaves the mesh. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed } from './bed.ts'
@@ -24,7 +24,7 @@ async function scheduled(mesh: MeshBed, count: number, after: number): Promise<s
   return ids
 }
 
-/** Until it has left and closed. */
+/** Drains the node and waits until it has closed. */
 async function drained(mesh: MeshBed, node: BedNode, limitMs = 60_000): Promise<void> {
   await mesh.done(node.api.drain())
   await mesh.done(node.api.closed, limitMs)
@@ -32,7 +32,7 @@ async function drained(mesh: MeshBed, node: BedNode, limitMs = 60_000): Promise<
   node.isUp = false
 }
 
-/** It belongs to a mesh of so many. */
+/** Waits until the node is a member of a mesh of `size` nodes. */
 async function joined(mesh: MeshBed, node: BedNode, size: number): Promise<void> {
   const isIn = (): boolean =>
     node.engine.mesh?.membership.isAdmitted === true && storesAt(node).length === size
@@ -42,7 +42,7 @@ async function joined(mesh: MeshBed, node: BedNode, size: number): Promise<void>
 
 const storesAt = (node: BedNode | undefined) => node?.engine.mesh?.membership.view.stores ?? []
 
-test('what it holds is with R others before it leaves, and what runs there ends there', async () => {
+test('a draining node finishes its runs and fully replicates its ranges before it leaves', async () => {
   const mesh = await founded(4)
   const ids = await scheduled(mesh, 40, 30_000)
   await mesh.call(node => node.schedule({ name: 'long', id: 'long' }))
@@ -70,7 +70,7 @@ test('what it holds is with R others before it leaves, and what runs there ends 
   expect(ran.toSorted()).toEqual(ids.toSorted())
 })
 
-test('one after another until one is left: every task is on time', async () => {
+test('draining all nodes but one delays no task', async () => {
   const mesh = await founded(5)
   const ids = await scheduled(mesh, 40, 120_000)
   for (const i of [2, 0, 4, 1]) await drained(mesh, mesh.nodes[i] as BedNode)
@@ -83,7 +83,7 @@ test('one after another until one is left: every task is on time', async () => {
   await expect(mesh.done(last.api.drain())).rejects.toMatchObject({ code: 'CONFLICT' })
 })
 
-test('a node that has left joins again as a new store, with nothing of before', async () => {
+test('a drained node rejoins as a new member', async () => {
   const mesh = await founded(3)
   const ids = await scheduled(mesh, 20, 60_000)
   const leaver = mesh.nodes[1] as BedNode
@@ -104,7 +104,7 @@ test('a node that has left joins again as a new store, with nothing of before', 
 test.each([
   ['while its runs end', 1000],
   ['while others copy', 4300],
-])('a node that dies %s is a member still', async (_, ms) => {
+])('a draining node that crashes %s remains a member', async (_, ms) => {
   const mesh = await founded(4)
   const ids = await scheduled(mesh, 20, 60_000)
   await mesh.call(node => node.schedule({ name: 'long', id: 'long' }))
@@ -125,7 +125,7 @@ test.each([
   expect(ran.toSorted()).toEqual(ids.toSorted())
 })
 
-test('forget takes a node or a store that is not live, by a piece of its id, and nothing else', async () => {
+test('forget accepts an ID prefix of an unreachable member, and rejects live or unknown members', async () => {
   const mesh = await founded(4)
   const [first, , , last] = mesh.nodes as [BedNode, BedNode, BedNode, BedNode]
   const gone = last.store
@@ -138,7 +138,7 @@ test('forget takes a node or a store that is not live, by a piece of its id, and
   expect(await mesh.done(first.api.forget(gone.slice(0, 8)))).toEqual([{ store: gone, node: 'n3' }])
   expect(storesAt(first)).toHaveLength(3)
   await mesh.advance(2000)
-  // It hears of it at its start; the one after that is another store's.
+  // The node learns of its removal on the first restart, and joins as a new member on the second.
   await mesh.restart(last)
   await mesh.advance(5000)
   const { mesh: view } = await mesh.done(last.api.status())

@@ -1,4 +1,4 @@
-/** `mesh.forgetAfter`: dead stores leave the roster by themselves, and only where that loses nothing. */
+/** `mesh.forgetAfter` removes dead members automatically, but only if no data can be lost. */
 
 import { afterEach, expect, test } from 'vitest'
 import { meshSettings } from '../../../src/api/mesh-options.ts'
@@ -7,7 +7,7 @@ import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import { type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
 
 const AFTER_MS = 60_000
-/** A store is missed, gone, overdue, and looked at. */
+/** Long enough to declare a member gone, let `forgetAfter` expire and run the next check. */
 const ALL_MS = 180_000
 const IDS = Array.from({ length: 30 }, (_, i) => `t${i}`)
 
@@ -27,7 +27,7 @@ async function found(size: number, options: MeshBedOptions = { forgetAfterMs: AF
   return bed
 }
 
-/** Another node comes in the place of each, with an empty disk and another id. */
+/** Replaces each node with one that has an empty disk and a new ID. */
 async function replace(mesh: MeshBed, nodes: readonly BedNode[]): Promise<void> {
   for (const node of nodes) node.crash()
   for (const _ of nodes) await mesh.restart(mesh.add())
@@ -37,7 +37,7 @@ function rosters(mesh: MeshBed): Array<number | undefined> {
   return mesh.up.map(node => node.engine.mesh?.status().stores.length)
 }
 
-test('each node is replaced in turn: the roster has three again, not before the time, and each task runs once', async () => {
+test('each replaced node is forgotten only after the delay, and each task runs once', async () => {
   const mesh = await found(3)
   for (const node of [...mesh.nodes]) {
     await replace(mesh, [node])
@@ -51,21 +51,21 @@ test('each node is replaced in turn: the roster has three again, not before the 
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
 
-test('nothing is forgotten unless that is asked for', async () => {
+test('no member is forgotten by default', async () => {
   const mesh = await found(3, {})
   await replace(mesh, mesh.nodes.slice(0, 1))
   await mesh.advance(ALL_MS)
   expect(rosters(mesh)).toEqual([4, 4, 4])
 })
 
-test('a dead store stays while none has come in its place', async () => {
+test('a dead member is not forgotten until it has a replacement', async () => {
   const mesh = await found(3)
   mesh.nodes[0]?.crash()
   await mesh.advance(ALL_MS)
   expect(rosters(mesh)).toEqual([3, 3])
 })
 
-test('a store that was back in between has all of the time again', async () => {
+test('the delay restarts when a member returns', async () => {
   const mesh = await found(4)
   const node = mesh.nodes[0] as BedNode
   for (let i = 0; i < 2; i++) {
@@ -77,7 +77,7 @@ test('a store that was back in between has all of the time again', async () => {
   }
 })
 
-test('two of three die with a task that only they have: they stay, and one of them brings it back', async () => {
+test('two dead members of three are not forgotten, so a task that only they store can be recovered', async () => {
   const mesh = await found(3)
   const [left, ...two] = mesh.nodes as [BedNode, BedNode, BedNode]
   mesh.switch.partition(
@@ -98,14 +98,14 @@ test('two of three die with a task that only they have: they stay, and one of th
   expect(rosters(mesh)).toEqual([4, 4, 4, 4])
 })
 
-test('the only copy of a task is not given up', async () => {
+test('the only replica of a task is not forgotten', async () => {
   const mesh = await found(3, { forgetAfterMs: AFTER_MS, replicas: 1 })
   mesh.ownerOf('t0').crash()
   await mesh.advance(ALL_MS)
   expect(rosters(mesh)).toEqual([3, 3])
 })
 
-test('the halves of a cut do not forget each other', async () => {
+test('equal sides of a partition do not forget each other', async () => {
   const mesh = await found(6)
   const hosts = mesh.nodes.map(({ host }) => host)
   mesh.switch.partition(hosts.slice(0, 3), hosts.slice(3))
@@ -113,7 +113,7 @@ test('the halves of a cut do not forget each other', async () => {
   expect(rosters(mesh)).toEqual([6, 6, 6, 6, 6, 6])
 })
 
-test('a node that was only cut off ends when it hears that it is forgotten, and its next start joins', async () => {
+test('a node forgotten during a partition stops with REMOVED and rejoins after a restart', async () => {
   const mesh = await found(4)
   const [cut, ...others] = mesh.nodes as [BedNode, ...BedNode[]]
   mesh.switch.partition(
@@ -133,7 +133,7 @@ test('a node that was only cut off ends when it hears that it is forgotten, and 
   await mesh.expectConverged()
 })
 
-test('each condition holds it up by itself', () => {
+test('each failed safety condition alone prevents forgetting', () => {
   const viewOf = (...states: string[]) =>
     ({ id: 'v', replicas: 3, ranges: 3, stores: states.map(state => ({ state })) }) as unknown as MemberView
   const ranges = { owned: 1, unsure: 0, kept: 3, of: 3, belowReplicas: 0, belowQuorum: 0, copying: 0 }
@@ -154,7 +154,7 @@ test('each condition holds it up by itself', () => {
   for (const doubt of doubts) expect(isWhole(view, [well, well, { ...well, ...doubt }])).toBe(false)
 })
 
-test('the option is a duration of a minute or more', () => {
+test('forgetAfter must be at least one minute', () => {
   const settings = (forgetAfter: string | number) =>
     meshSettings({ listen: '127.0.0.1', mesh: { forgetAfter } })
   expect(settings('10m')?.forgetAfterMs).toBe(600_000)

@@ -1,4 +1,4 @@
-/** What ends because others have forgotten it: a task that they had cancelled while its node was cut off. */
+/** The majority cancels a task while its owner is isolated, and may purge the record before the partition heals. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed } from './bed.ts'
@@ -10,7 +10,7 @@ afterEach(async () => {
 })
 
 test.each([false, true])(
-  'who waits for a run hears that its task was cancelled elsewhere; forgotten there: %s',
+  'result() settles after a cancel on the other side of a partition (record purged: %s)',
   async isForgotten => {
     bed = new MeshBed(3, { endedKeepMs: 5000 })
     bed.handle('slow', (_, node: BedNode) => node.sleep(60_000))
@@ -28,7 +28,7 @@ test.each([false, true])(
     expect(await bed.done(Promise.all(cancels), 10_000)).toContain(true)
     if (isForgotten) {
       await bed.advance(30_000)
-      // No log is left that tells of it.
+      // A restart empties the send logs, which still contain the cancel.
       for (const node of others) {
         node.crash()
         await bed.restart(node)

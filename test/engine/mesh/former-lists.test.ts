@@ -1,13 +1,11 @@
-/** Former lists of ranges, once who acts has retired them. */
+/** Tests how the owner of a range retires its former replica lists. */
 
 import { expect, test } from 'vitest'
 import { type BedNode, MeshBed, RANGES } from './bed.ts'
 
-// Trace 61. A list is over; who acts retires it, the others keep it for open. There records that have ended wait a
-// day for its former members, which nobody asks any more. And when it was two days old, who acts retired and forgot
-// it in one step, the others' tails brought it back, and both asked and answered without end. (Who retires a list
-// tells all that keep the range; it forgets one only later; and a list that comes back closed is no reason to ask)
-test('that a former list is over is known to all that keep the range: else what ended stays with them for a day', async () => {
+// The owner must notify all replicas when it retires a list. Otherwise they retain finished records for a day. It must
+// also not delete an old list in the same step, or the replicas would send that list back in an endless loop.
+test('all replicas of a range learn that a former replica list is retired', async () => {
   const bed = new MeshBed(3)
   await bed.found()
   await bed.restart(bed.add())
@@ -27,7 +25,7 @@ test('that a former list is over is known to all that keep the range: else what 
   await bed.stop()
 })
 
-test('a list that is retired only after days is known to be by all, who fall silent again', async () => {
+test('retiring a replica list after several days does not cause a message loop', async () => {
   const bed = new MeshBed(3)
   await bed.found()
   const away = bed.nodes[1] as BedNode
@@ -43,7 +41,7 @@ test('a list that is retired only after days is known to be by all, who fall sil
     bed.nodes.reduce((sum, { host }) => sum + host.traffic.planes.replication.sentFrames, 0)
   const before = sent()
   await bed.advance(10_000)
-  // At rest: a digest of each range in ten seconds, to each of two.
+  // An idle mesh sends one digest per range to two replicas every ten seconds.
   expect(sent() - before).toBeLessThan(150)
   await bed.stop()
 })

@@ -1,4 +1,4 @@
-/** Any node takes any call: it is carried out at the owner, in order, once, and whoever asked is told. */
+/** Any node accepts any call and forwards it to the owner, which executes it once and in order. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -35,7 +35,7 @@ function cutOff(...nodes: BedNode[]): void {
   )
 }
 
-test('a batch is cut by ranges, and answered as one', async () => {
+test('a batch is split by range and gets one combined response', async () => {
   await founded()
   const [first] = bed.nodes as [BedNode]
   const batch = Array.from({ length: 200 }, (_, i) => ({ id: `t${i}`, name: 'work', at: BEGAN_AT + 60_000 }))
@@ -52,7 +52,7 @@ test('a batch is cut by ranges, and answered as one', async () => {
   expect(bed.entered.map(({ task }) => task).toSorted()).toEqual(batch.map(({ id }) => id).toSorted())
 })
 
-test('calls of one client about one task keep their order, whoever acts', async () => {
+test('forwarded calls from one client for one task stay in order', async () => {
   await founded()
   for (let i = 0; i < 40; i++) {
     const id = `order-${i}`
@@ -68,7 +68,7 @@ test('calls of one client about one task keep their order, whoever acts', async 
   }
 })
 
-test('they keep it also where owners are closing, and take a cancel but nothing new', async () => {
+test('calls stay in order while closing owners accept cancels but no new tasks', async () => {
   bed = new MeshBed(4, { routed: true, replicas: 2 })
   bed.handle('work')
   await bed.found()
@@ -84,7 +84,7 @@ test('they keep it also where owners are closing, and take a cancel but nothing 
   for (const node of closing) node.isUp = false
 })
 
-test('a result is waited for at a node that neither owns nor runs the task', async () => {
+test('result() works on a node that neither owns nor runs the task', async () => {
   await founded()
   const { api } = strangerTo('t')
   const owner = bed.ownerOf('t')
@@ -92,7 +92,7 @@ test('a result is waited for at a node that neither owns nor runs the task', asy
   expect(await bed.done(task.result())).toBe(owner.number)
 })
 
-test('a waiting result survives the crash of the node that acted', async () => {
+test('a pending result() survives a crash of the owner', async () => {
   await founded()
   const owner = bed.ownerOf('t')
   const { api } = strangerTo('t')
@@ -106,7 +106,7 @@ test('a waiting result survives the crash of the node that acted', async () => {
   expect(new Set(bed.entered.map(({ node }) => node)).size).toBe(2)
 })
 
-test('what was sent to a node that dies is sent to the next one, and done once', async () => {
+test('a call to a crashed owner is resent to the next owner and executed once', async () => {
   await founded()
   const owner = bed.ownerOf('t')
   const { api } = strangerTo('t')
@@ -119,7 +119,7 @@ test('what was sent to a node that dies is sent to the next one, and done once',
   expect(bed.entered.filter(({ task }) => task === 't')).toHaveLength(1)
 })
 
-test('who is cut off tells the caller what is known, and that in time', async () => {
+test('an isolated node rejects a call by its deadline', async () => {
   await founded()
   const lonely = strangerTo('t')
   cutOff(lonely)
@@ -130,7 +130,7 @@ test('who is cut off tells the caller what is known, and that in time', async ()
   expect(bed.now - began).toBeLessThan(16_000)
 })
 
-test('a result that is not wanted any more leaves nothing behind', async () => {
+test('an aborted result() leaves no pending call', async () => {
   await founded()
   const { api, engine } = strangerTo('t')
   const task = await bed.done(api.schedule({ id: 't', name: 'work', after: 600_000 }))
@@ -145,7 +145,7 @@ test('a result that is not wanted any more leaves nothing behind', async () => {
   expect(engine.mesh?.forwarder.pending).toBe(0)
 })
 
-test('the tasks of all are listed at any node, a page at a time, each once', async () => {
+test('every node lists each task of the mesh once across pages', async () => {
   await founded()
   const ids = Array.from({ length: 2500 }, (_, i) => `list-${String(i).padStart(4, '0')}`)
   const [first] = bed.nodes as [BedNode]
@@ -160,7 +160,7 @@ test('the tasks of all are listed at any node, a page at a time, each once', asy
   }
 })
 
-test('runs and logs are told by whoever acts', async () => {
+test('runs and logs can be read through a non-owner', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', run => run.log('said'))
   await bed.found()
@@ -171,7 +171,7 @@ test('runs and logs are told by whoever acts', async () => {
   expect(await bed.done(api.logs('t'))).toMatchObject([{ line: 'said' }])
 })
 
-test('runs go to the node that has their handler, and their results to whoever waits', async () => {
+test('runs are forwarded to the node with the handler, and results reach the caller', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('rare', (run, node) => `${run.taskId} at ${node.number}`, [2])
   await bed.found()
@@ -186,7 +186,7 @@ test('runs go to the node that has their handler, and their results to whoever w
   for (const { attempt } of bed.entered) expect(attempt).toBe(1)
 })
 
-test('each run names its worker, also where another node than the owner has several', async () => {
+test('a forwarded run records its worker when the executing node has several', async () => {
   bed = new MeshBed(3, { routed: true })
   const workers = new Map<string, string>()
   const carriedBy =
@@ -214,7 +214,7 @@ test('each run names its worker, also where another node than the owner has seve
   expect(attempts).toMatchObject([{ node: far.host.name, worker: workers.get('rare-0') }])
 })
 
-test('a run whose far worker dies is begun again by its owner', async () => {
+test('the owner retries a run whose remote worker crashes', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('rare', (_, node) => node.sleep(2000), [1, 2])
   await bed.found()
@@ -227,7 +227,7 @@ test('a run whose far worker dies is begun again by its owner', async () => {
   const lost = bed.entered.filter(({ node }) => node === 2).map(({ task }) => task)
   expect(lost.length).toBeGreaterThan(0)
   third.crash()
-  // They begin again one after the other, as any may have killed its process.
+  // The runs restart one at a time, because any of them may have caused the crash.
   await bed.advance(60_000)
   for (const id of mine) {
     const [run] = await bed.done(first.api.runs(id))
@@ -235,7 +235,7 @@ test('a run whose far worker dies is begun again by its owner', async () => {
   }
 })
 
-test('a handler that no node has is told of', async () => {
+test('status reports a handler that no node has', async () => {
   await founded()
   const { api } = strangerTo('t')
   await bed.done(api.schedule({ id: 't', name: 'nobody', after: 10 }))
@@ -244,7 +244,7 @@ test('a handler that no node has is told of', async () => {
   expect((await bed.done(owner.api.status())).withoutWorker).toMatchObject([{ name: 'nobody', waiting: 1 }])
 })
 
-test('a call that is about no task is not sent on, whatever fields it has', async () => {
+test('a call that does not target a task is handled locally, even with an id field', async () => {
   await founded()
   const { engine } = bed.nodes[0] as BedNode
   const answers: string[] = []

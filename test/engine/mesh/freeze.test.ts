@@ -1,38 +1,41 @@
-/** Stores that have joined, and lost the only member that could tell them whether the mesh is frozen. */
+/** New members lose the only member that knows whether the mesh is frozen. */
 
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
 import { type BedNode, MeshBed } from './bed.ts'
 
-test.each(['that member', 'a thaw'])('they start nothing, and say so, until there is %s', async end => {
-  const bed = new MeshBed(1, { routed: true })
-  onTestFinished(() => bed.stop())
-  await bed.found()
-  const founder = bed.nodes[0] as BedNode
-  // Its word does not arrive.
-  const word = vi.spyOn(Freeze.prototype, 'word', 'get').mockReturnValue({ freeze: 'unheard' })
-  onTestFinished(() => word.mockRestore())
-  const joined = [bed.add(), bed.add()]
-  bed.handle('work')
-  for (const node of joined) await bed.restart(node)
-  await bed.advance(30_000)
-  founder.crash()
-  word.mockRestore()
-  await bed.advance(30_000)
-  const tasks = Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))
-  await bed.call(node => node.schedule(tasks))
-  await bed.advance(120_000)
-  expect(bed.entered).toEqual([])
-  const refusals = async (): Promise<unknown> => (await bed.call(node => node.status())).mesh?.refusals
-  const text = expect.stringMatching(/is not starting runs\. A new node must first ask .*`carillon thaw`/)
-  expect(await refusals()).toEqual(joined.map(() => ({ code: 'FREEZE_UNHEARD', line: text })))
-  expect(await bed.call(node => node.explain('t0'))).toMatchObject({
-    verdict: 'waiting',
-    reasons: expect.arrayContaining([{ code: 'frozen', text }]),
-  })
-  if (end === 'that member') await bed.restart(founder)
-  else expect(await bed.call(node => node.thaw())).toMatchObject({ thawed: true })
-  await bed.advance(30_000)
-  expect(bed.entered).toHaveLength(20)
-  expect(await refusals()).toEqual([])
-})
+test.each(['that member', 'a thaw'])(
+  'new members with an unknown freeze state start no runs and report why (resolved by %s)',
+  async end => {
+    const bed = new MeshBed(1, { routed: true })
+    onTestFinished(() => bed.stop())
+    await bed.found()
+    const founder = bed.nodes[0] as BedNode
+    // Keep the freeze state from reaching the new members.
+    const word = vi.spyOn(Freeze.prototype, 'word', 'get').mockReturnValue({ freeze: 'unheard' })
+    onTestFinished(() => word.mockRestore())
+    const joined = [bed.add(), bed.add()]
+    bed.handle('work')
+    for (const node of joined) await bed.restart(node)
+    await bed.advance(30_000)
+    founder.crash()
+    word.mockRestore()
+    await bed.advance(30_000)
+    const tasks = Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work' }))
+    await bed.call(node => node.schedule(tasks))
+    await bed.advance(120_000)
+    expect(bed.entered).toEqual([])
+    const refusals = async (): Promise<unknown> => (await bed.call(node => node.status())).mesh?.refusals
+    const text = expect.stringMatching(/is not starting runs\. A new node must first ask .*`carillon thaw`/)
+    expect(await refusals()).toEqual(joined.map(() => ({ code: 'FREEZE_UNHEARD', line: text })))
+    expect(await bed.call(node => node.explain('t0'))).toMatchObject({
+      verdict: 'waiting',
+      reasons: expect.arrayContaining([{ code: 'frozen', text }]),
+    })
+    if (end === 'that member') await bed.restart(founder)
+    else expect(await bed.call(node => node.thaw())).toMatchObject({ thawed: true })
+    await bed.advance(30_000)
+    expect(bed.entered).toHaveLength(20)
+    expect(await refusals()).toEqual([])
+  },
+)

@@ -1,4 +1,4 @@
-/** Tasks in order in a mesh: their range moves, its owner dies, and many of them wait. */
+/** Tests `inOrder` tasks with range moves, owner crashes and large backlogs. */
 
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
@@ -10,20 +10,20 @@ afterEach(() => bed?.stop())
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 const PLACE = placeOf(TASK.name, TASK.tenant)
-/** An id in the range of these tasks. */
+/** Returns an ID in the same range as the ordered tasks. */
 const idOf = (name: string): string => idAt(PLACE, n => `${name}.${n}`)
 
-test('a range goes to another node and comes back, and the order stays, also of tasks that have left memory', async () => {
+test('the order survives a range moving away and back, even for tasks evicted from memory', async () => {
   const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 5 }
   bed = new MeshBed(3, { segmentChangesMax: 5, routed: true, engine: { dispatcher, backlogMax: 5 } })
   await bed.found()
   const owner = bed.ownerOf(idOf('x'))
-  // Nobody has the handler, and these fill the queue.
+  // No node has the handler yet, so these tasks fill the queue.
   for (let i = 0; i < 40; i++)
     await bed.call(api => api.schedule({ id: idOf(`p${i}`), name: 'sync', tenant: `plain${i}` }))
   const ids = Array.from({ length: 12 }, (_, i) => idOf(`x${i}`))
   for (const id of ids) await bed.call(api => api.schedule({ ...TASK, id }))
-  // What comes after them brings them to the disk.
+  // Further writes flush the ordered tasks to the index.
   for (let i = 0; i < 100; i++)
     await bed.call(api => api.schedule({ id: idOf(`q${i}`), name: 'sync', after: '1d' }))
   await bed.advance(5000)
@@ -38,7 +38,7 @@ test('a range goes to another node and comes back, and the order stays, also of 
   expect(told.filter(id => ids.includes(id))).toEqual(ids)
 })
 
-test('strict and other tasks keep one order while their owner dies twice', async () => {
+test('strict and at-least-once tasks share one order across two owner crashes', async () => {
   bed = new MeshBed(3, { routed: true })
   const attempts: Array<{ readonly n: number; readonly at: number; endedAt: number }> = []
   bed.handle('sync', async ({ payload }, node: BedNode) => {
@@ -70,7 +70,7 @@ test('strict and other tasks keep one order while their owner dies twice', async
 })
 
 test.each([false, true])(
-  'stores of many tasks that wait at another node start their own in time; in order: %s',
+  'replicas of a large backlog still start their own tasks (inOrder: %s)',
   async isInOrder => {
     const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 500, pageMax: 50 }
     const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 50 }

@@ -1,4 +1,7 @@
-/** A mesh that keeps each range once: its stores are places of one database, and a dead node's place is opened again elsewhere. */
+/**
+ * Tests a mesh with one replica per range. Its stores share a database, so a dead node's store can be reopened
+ * elsewhere.
+ */
 
 import { afterEach, expect, test } from 'vitest'
 import { leaveLater } from '../../../src/adapters/failover/failover-engine.ts'
@@ -9,7 +12,7 @@ let bed: MeshBed
 
 afterEach(() => bed.stop())
 
-/** The first node founds the mesh, the others join it. */
+/** The first node bootstraps the mesh, and the others join. */
 async function founded(size: number, isAdoptable = true): Promise<MeshBed> {
   bed = new MeshBed(size, { replicas: 1, isAdoptable, routed: true })
   bed.handle('work', run => run.payload)
@@ -21,7 +24,7 @@ async function founded(size: number, isAdoptable = true): Promise<MeshBed> {
   return bed
 }
 
-/** A task of each range, due after so long. */
+/** Returns enough tasks to cover all ranges, due after `afterMs`. */
 function tasks(afterMs: number, label: string): object[] {
   return Array.from({ length: 8 * RANGES }, (_, i) => ({
     id: `${label}-${i}`,
@@ -35,7 +38,7 @@ async function schedule(node: BedNode, definitions: readonly object[]): Promise<
   await bed.done(node.api.schedule(definitions as never), 20_000)
 }
 
-test('has each task in one store, and runs it once', async () => {
+test('each task is stored once and runs once', async () => {
   await founded(3)
   await schedule(bed.nodes[0] as BedNode, tasks(1000, 'once'))
   await bed.expectConverged(1)
@@ -48,7 +51,7 @@ test('has each task in one store, and runs it once', async () => {
   expect(new Set(bed.entered.map(({ node }) => node)).size).toBe(3)
 })
 
-test('leaves the ranges of a dead node alone until its store is back, and then loses nothing', async () => {
+test('ranges of a dead node have no owner until its store returns, and no task is lost', async () => {
   await founded(3)
   const [first, , dead] = bed.nodes as [BedNode, BedNode, BedNode]
   await schedule(first, tasks(5000, 'kept'))
@@ -57,7 +60,7 @@ test('leaves the ranges of a dead node alone until its store is back, and then l
   )
   expect(owned.length).toBeGreaterThan(0)
   dead.crash()
-  // Longer than the other stores of a mesh with copies wait before they go on without it, or hold it for gone.
+  // Wait longer than a replicated mesh would before it fails over or declares the member gone.
   await bed.advance(200_000)
   for (const range of owned) expect(bed.actingFor(range)).toEqual([])
   const before = bed.entered.length
@@ -83,7 +86,7 @@ async function pastTasks(node: BedNode): Promise<string[]> {
     .toSorted()
 }
 
-test('lets a store go on with its own tasks while all others are away', async () => {
+test('a member runs its own tasks while all others are down', async () => {
   await founded(3)
   const [first, second, third] = bed.nodes as [BedNode, BedNode, BedNode]
   await schedule(first, tasks(10_000, 'own'))
@@ -104,7 +107,7 @@ test('lets a store go on with its own tasks while all others are away', async ()
   expect(new Set(bed.entered.map(({ task }) => task)).size).toBe(8 * RANGES)
 })
 
-test('has the past runs of ranges that move to a new node', async () => {
+test('run history moves with its range to a new node', async () => {
   await founded(2)
   const [first] = bed.nodes as [BedNode]
   const ids = await ranTasks(first, 'past')
@@ -117,7 +120,7 @@ test('has the past runs of ranges that move to a new node', async () => {
   expect(await pastTasks(joined)).toEqual(ids.toSorted())
 })
 
-test('gives the tasks and the past runs of a node that leaves to the others', async () => {
+test('a draining node hands over its tasks and run history', async () => {
   await founded(3)
   const [first, , leaver] = bed.nodes as [BedNode, BedNode, BedNode]
   const ids = await ranTasks(first, 'past')
@@ -133,7 +136,7 @@ test('gives the tasks and the past runs of a node that leaves to the others', as
   expect(bed.entered.length).toBe(16 * RANGES)
 })
 
-test('has a store leave that nobody came for', async () => {
+test('a store that no replacement node claims leaves the mesh', async () => {
   await founded(3)
   const [first, , left] = bed.nodes as [BedNode, BedNode, BedNode]
   await schedule(first, tasks(120_000, 'waiting'))
@@ -148,7 +151,7 @@ test('has a store leave that nobody came for', async () => {
   expect(bed.entered.length).toBe(8 * RANGES)
 })
 
-test('takes in no store that nobody would take over', async () => {
+test('a node whose store cannot be taken over is not admitted', async () => {
   await founded(2)
   const stranger = bed.add()
   await bed.done(stranger.start({ isAdoptable: false, join: [(bed.nodes[0] as BedNode).host.address] }))
@@ -162,7 +165,7 @@ test('takes in no store that nobody would take over', async () => {
   expect(bed.nodes[0]?.engine.mesh?.membership.view.stores).toHaveLength(2)
 })
 
-/** Of which each node owns a part. */
+/** Starts the mesh and waits until every node owns some ranges. */
 async function spread(): Promise<[BedNode, BedNode, BedNode]> {
   const [first, ...others] = bed.nodes as [BedNode, BedNode, BedNode]
   await bed.done(first.start({}))
@@ -172,12 +175,12 @@ async function spread(): Promise<[BedNode, BedNode, BedNode]> {
   return [first, ...others]
 }
 
-/** Ranges that the node acts for. */
+/** Returns the ranges that the node owns. */
 function rangesOf(node: BedNode): number[] {
   return Array.from({ length: RANGES }, (_, range) => range).filter(range => bed.actingFor(range)[0] === node)
 }
 
-test('a node that closes goes on with its tasks while its handlers end, and what others run for it outlives it', async () => {
+test('a closing node keeps dispatching during its grace period, and its forwarded runs survive it', async () => {
   bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
   const ended: string[] = []
   bed.handle('work', async (run, node) => {
@@ -188,7 +191,7 @@ test('a node that closes goes on with its tasks while its handlers end, and what
   })
   const [first, , closing] = await spread()
   await schedule(first, tasks(1000, 'before'))
-  // Due while it closes, every 100 ms.
+  // These tasks become due every 100 ms during the shutdown.
   const during = Array.from({ length: 60 }, (_, i) => ({
     id: `during-${i}`,
     name: 'work',
@@ -200,12 +203,12 @@ test('a node that closes goes on with its tasks while its handlers end, and what
   const from = bed.now
   const stopped = closing.engine.stop(10_000)
   await bed.advance(200)
-  // Whoever can choose goes elsewhere, as a load balancer does.
+  // The node reports that it is not ready, so that load balancers avoid it.
   expect(closing.engine.missing).toMatch('shutting down')
   expect(closing.engine.status.takesWork).toBe(false)
   await bed.done(stopped, 20_000)
   await closing.stop()
-  // Its own handlers took 3 s, and none of those that the others run for it by then was waited for.
+  // The node waited 3 s for its own handlers, but not for its forwarded runs.
   expect(bed.now - from).toBeLessThan(3500)
   await bed.restart(closing)
   await bed.advance(15_000)
@@ -217,7 +220,7 @@ test('a node that closes goes on with its tasks while its handlers end, and what
   for (const id of ids) expect(await bed.done(first.api.result(id))).toMatchObject({ state: 'completed' })
 })
 
-test('steps, lines and messages of a run go on over the end of the engine that has its task', async () => {
+test('a forwarded workflow continues in the same attempt across a restart of its owner', async () => {
   bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
   const steps: string[] = []
   bed.handle(
@@ -250,7 +253,7 @@ test('steps, lines and messages of a run go on over the end of the engine that h
   expect(new Set(bed.entered.map(({ attempt }) => attempt))).toEqual(new Set([1]))
 })
 
-test('nodes that are stopped together leave nothing to each other: what runs ends, and no more than once', async () => {
+test('nodes that stop together finish every active run exactly once', async () => {
   bed = new MeshBed(3, { replicas: 1, isAdoptable: true, routed: true })
   const ended: string[] = []
   bed.handle('work', async (run, node) => {
@@ -276,13 +279,13 @@ test('nodes that are stopped together leave nothing to each other: what runs end
     expect(await bed.done(nodes[0].api.result(id as string))).toMatchObject({ state: 'completed' })
 })
 
-test.each([1, 3])('what a node was asked before it closes is answered (%i copies)', async replicas => {
+test.each([1, 3])('calls made before close() succeed (%i replicas)', async replicas => {
   bed = new MeshBed(3, { replicas, isAdoptable: true, routed: true })
   bed.handle('work')
   const nodes = await spread()
   const closing = nodes[2]
   await bed.done(closing.api.ready())
-  // Answers from the others take longer than this node has left to do.
+  // Delay the responses beyond the time that this node would otherwise need to close.
   bed.switch.disturb([closing.host], [nodes[0].host, nodes[1].host], { slower: 300 })
   const asked = tasks(60_000, 'asked').map(task => closing.api.schedule(task as never))
   const answers = Promise.allSettled(asked)

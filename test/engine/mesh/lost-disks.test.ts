@@ -1,4 +1,4 @@
-/** Nodes whose disks are gone, one after another: each comes back as a new store, and nobody is unsure for it. */
+/** Nodes lose their disks one at a time and rejoin as new members. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed } from './bed.ts'
@@ -10,10 +10,9 @@ afterEach(async () => {
   bed = undefined
 })
 
-// Trace 49. A, then B, come back with an empty disk each, everything copied in between. The list A, B, C, which was
-// former since A's loss, waits for A's first store, which no longer exists, for 24 h. After B's loss too few of it
-// are left: who starts to act is unsure for a day. (rule 5)
-test('every disk is lost in turn: what was scheduled at first runs on time, and all are sure', async () => {
+// A and then B return with empty disks. The former replica list A, B, C must not wait for their old stores. Otherwise
+// it loses its quorum, and for 24 hours no new owner can confirm that its data is complete.
+test('tasks run on time and owners stay confirmed when every disk is lost in turn', async () => {
   bed = new MeshBed(3, { segmentChangesMax: 8 })
   bed.handle('work')
   await bed.found()
@@ -27,7 +26,7 @@ test('every disk is lost in turn: what was scheduled at first runs on time, and 
     await bed.advance(10_000)
     await bed.settled(1000)
     expect(bed.nodes.map(each => each.engine.mesh?.status().ranges.belowReplicas)).toEqual([0, 0, 0])
-    // Who starts again has to be sure of all that was acknowledged before: the dead stores are nobody to wait for.
+    // A restarted node must confirm that it has all acknowledged changes without waiting for the lost stores.
     const other = bed.nodes[(node.number + 1) % 3] as BedNode
     await other.stop()
     await bed.restart(other)

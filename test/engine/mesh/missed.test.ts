@@ -1,4 +1,4 @@
-/** Instants that had no run while nodes died, started and took over say why, as it was. */
+/** Occurrences missed during a failover report the correct reason. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed } from './bed.ts'
@@ -7,7 +7,7 @@ let bed: MeshBed
 
 afterEach(() => bed.stop())
 
-test('a node that once waited for a handler does not miss it at a later takeover', async () => {
+test('an occurrence missed during failover is not blamed on a handler that was missing earlier', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', () => undefined, [0])
   await bed.found()
@@ -25,7 +25,7 @@ test('a node that once waited for a handler does not miss it at a later takeover
   await bed.advance(20_000)
   expect(own.map(id => bed.ownerOf(id))).toEqual(own.map(() => first))
   whys.length = 0
-  // Nobody hears that it is gone: until that is found out, its instants pass.
+  // A power cut is silent, so occurrences pass until the failure is detected.
   first.crash({ powerCut: true })
   await bed.advance(20_000)
   expect(whys.sort()).toEqual(own.map(id => `${id}: no node could run it in time, and misfire is "skip"`))

@@ -1,4 +1,4 @@
-/** What nodes are called. */
+/** Tests human-readable node names. */
 
 import { afterEach, expect, test } from 'vitest'
 import { instanceName } from '../../../src/adapters/system/process-identity.ts'
@@ -24,7 +24,7 @@ async function namesAt(bed: MeshBed, { api }: BedNode): Promise<unknown[]> {
   return names
 }
 
-test('each node knows the names of all, also of one that has died, which is forgotten by its name', async () => {
+test('a dead node keeps its name and can be forgotten by name', async () => {
   const bed = await named(['web.1', 'web.2', 'web.3'])
   const [first, , last] = bed.nodes as [BedNode, BedNode, BedNode]
   const told: string[] = []
@@ -36,7 +36,7 @@ test('each node knows the names of all, also of one that has died, which is forg
   expect(await bed.done(first.api.forget('web.3'))).toMatchObject([{ node: 'n2' }])
 })
 
-test('explain says where a run is, and runs are found by the name', async () => {
+test('explain shows the node name, and runs can be filtered by it', async () => {
   const bed = await named(['web.1', 'web.2', 'web.3'])
   const { api } = bed.nodes[0] as BedNode
   await bed.done(api.schedule({ id: 'a', name: 'work' }))
@@ -57,12 +57,12 @@ test.each([
     ['laptop', 'laptop', 'laptop'],
     [undefined, undefined, undefined],
   ],
-])('of %j the names tell the nodes apart, or are left out', async (names, shown) => {
+])('the names %j are disambiguated or omitted', async (names, shown) => {
   const bed = await named(names)
   expect(await namesAt(bed, bed.nodes[1] as BedNode)).toEqual(shown)
 })
 
-test('an attempt does not get the name of a host that has taken its node since', () => {
+test('an attempt is not attributed to a host that took over its node later', () => {
   const nameOf = nodeNamer([{ node: 'a-node-12345678', name: 'web.2' }])
   expect(nameOf('a-node-12345678', 'web.2/7-abcdef')).toBe('web.2')
   expect(nameOf('a-node-12345678', 'web.1/7-abcdef')).toBe('12345678')
@@ -73,6 +73,6 @@ test.each([
   [{ FLY_MACHINE_ID: '148e', HOSTNAME: 'other' }, '148e'],
   [{ DYNO: '', HOSTNAME: 'pod 7/a' }, 'pod-7-a'],
   [{ HOSTNAME: '0.0.0.0' }, instanceName({})],
-])('with %j an instance is called %s', (env, name) => {
+])('the environment %j gives the instance name %s', (env, name) => {
   expect(instanceName(env)).toBe(name)
 })

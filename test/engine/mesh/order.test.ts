@@ -1,4 +1,6 @@
-/** A node that begins to act keeps the order of what others sent it while it did not (engine/requests/call-order.ts). */
+/**
+ * A new owner preserves the order of calls that were sent before it acquired the range (engine/requests/call-order.ts).
+ */
 
 import { afterEach, expect, test } from 'vitest'
 import { PeerLink } from '../../../src/engine/mesh/peers/links.ts'
@@ -10,7 +12,7 @@ let bed: MeshBed
 
 afterEach(() => bed.stop())
 
-/** A session of another engine with that of the node. */
+/** Opens a session with the node, as another engine would. */
 function linkTo({ engine }: BedNode): PeerLink {
   const [near, far] = channelPair()
   engine.attach(far, { engine: 'near', remote: true })
@@ -20,7 +22,7 @@ function linkTo({ engine }: BedNode): PeerLink {
   return link
 }
 
-test('a change behind one that was refused is refused until that has been heard of', async () => {
+test('calls after a rejected change are rejected until the sender has seen that rejection', async () => {
   bed = new MeshBed(3)
   bed.handle('work')
   await bed.found()

@@ -1,4 +1,4 @@
-/** Two nodes: what is answered is on both while both are up, one goes on alone, and one can leave. */
+/** Tests two-node meshes. Acknowledged writes reach both nodes while both are up, and one node can continue alone. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
@@ -25,21 +25,21 @@ const IDS = Array.from({ length: 40 }, (_, i) => `t${i}`)
 test.each([
   ['with disks', {}],
   ['of which one has its tasks in memory', { inMemory: [1] }],
-])('of two nodes %s any may die after an answer: the other has the task', async (_, options) => {
+])('with two nodes %s, acknowledged tasks survive a crash', async (_, options) => {
   const { mesh, first, second } = await pair(options)
   const made = IDS.map(id => first.api.schedule({ name: 'work', id, after: '1m' }))
   for (const task of made) {
     const { copies } = await mesh.done(task)
     expect(copies).toBe(2)
   }
-  // Whatever it had not sent yet is lost with it.
+  // The crash loses everything that is not replicated yet.
   first.crash()
   await mesh.advance(70_000)
   expect(mesh.entered.map(({ node }) => node)).toEqual(IDS.map(() => second.number))
   expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
 })
 
-test('one whose other is down goes on, and says that there is one copy', async () => {
+test('a node whose peer is down accepts tasks and reports one copy', async () => {
   const { mesh, first, second } = await pair()
   second.crash()
   const during = first.api.schedule({ name: 'work', id: 'during', after: '1m' })
@@ -53,7 +53,7 @@ test('one whose other is down goes on, and says that there is one copy', async (
   expect((await mesh.done(second.api.schedule({ name: 'work', id: 'again', after: '1m' }))).copies).toBe(2)
 })
 
-test('a node with a disk leaves, though the one that stays keeps its tasks in memory', async () => {
+test('a node with a disk can drain to an in-memory node', async () => {
   const { mesh, first, second } = await pair({ inMemory: [1] })
   for (const id of IDS) await mesh.done(second.api.schedule({ name: 'work', id, after: '1m' }))
   await mesh.done(first.api.drain())

@@ -1,4 +1,4 @@
-/** Past runs belong to their ranges: they are there when the node that ran them is not. */
+/** Run history is replicated with its range, so it survives the node that executed the runs. */
 
 import { afterEach, expect, test } from 'vitest'
 import { listed } from '../../node/bed.ts'
@@ -8,7 +8,7 @@ let bed: MeshBed
 
 afterEach(() => bed.stop())
 
-test('a node is killed, and what it ran is told by the others, with its lines; each end is counted once', async () => {
+test('the runs and logs of a crashed node remain available, and each run is counted once', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', run => run.log('did', run.taskId))
   await bed.found()
@@ -30,7 +30,7 @@ test('a node is killed, and what it ran is told by the others, with its lines; e
   expect(counts.map(({ completed }) => completed)).toEqual([40])
 })
 
-test('a node joins, and knows what ran in the ranges that it takes over, and when it succeeded last', async () => {
+test('a joining node receives the run history and last successes of its ranges', async () => {
   bed = new MeshBed(2, { routed: true, replicas: 2, seed: 'joins' })
   bed.handle('work')
   await bed.found()
@@ -47,7 +47,7 @@ test('a node joins, and knows what ran in the ranges that it takes over, and whe
   expect(bed.actingFor(0).length + joined.engine.mesh!.ranges.status().acting).toBeGreaterThan(1)
   const runs = await bed.done(listed(joined.api.runs({})), 20_000)
   expect(runs.map(({ task }) => task).sort()).toEqual(ids.toSorted())
-  // It has seen none of them run.
+  // These tasks all ran before the node joined.
   const taken = daily.filter(({ id }) => bed.ownerOf(id) === joined)
   expect(taken).not.toEqual([])
   for (const { id } of taken)
@@ -57,7 +57,7 @@ test('a node joins, and knows what ran in the ranges that it takes over, and whe
     })
 })
 
-test('the owner of a task at a past instant is told after it has died, and after it is back', async () => {
+test('explain names a past owner after its crash and after its restart', async () => {
   bed = new MeshBed(3, { routed: true, seed: 'owners' })
   bed.handle('work')
   await bed.found()
@@ -78,15 +78,15 @@ test('the owner of a task at a past instant is told after it has died, and after
   }
   const names = [first, second].map(({ host }) => host.name) as [string, string]
   expect(names[0]).not.toBe(names[1])
-  // Between two runs, too.
+  // The owner is also known between two runs.
   expect(await ownersAt(alone)).toEqual([names[0], names[1]])
   expect(await ownersAt(alone - 30_000)).toEqual([names[0], names[1]])
   const later = Math.floor(bed.clock.now() / 60_000) * 60_000
   expect(await ownersAt(later)).toEqual([names[1], names[1]])
-  // Nobody can know who will own it.
+  // A future owner is unknown.
   expect((await ownersAt(later + 3_600_000))[0]).toBeNull()
 
-  // It has not seen the other one, whose name stands in the run.
+  // The restarted node never saw the interim owner, so it takes the name from the run.
   await bed.restart(first)
   await bed.settled()
   await bed.advance(20_000)
@@ -95,7 +95,7 @@ test('the owner of a task at a past instant is told after it has died, and after
   expect(await ownersAt(alone)).toEqual([names[0], names[0]])
 })
 
-test('an attempt that was lost with its node is told with that node', async () => {
+test('explain attributes a lost attempt to the crashed node', async () => {
   bed = new MeshBed(3, { routed: true, seed: 'lost' })
   bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
   await bed.found()
@@ -114,7 +114,7 @@ test('an attempt that was lost with its node is told with that node', async () =
   expect(run?.node).not.toBe(owner.host.name)
 })
 
-test('the node that died in a run is named, and what runs is found wherever it does', async () => {
+test('running tasks are listed mesh-wide, and the attempt-lost reason names the crashed node', async () => {
   bed = new MeshBed(3, { routed: true, seed: 'lost' })
   bed.handle('slow', (_, node) => node.sleep(30_000))
   await bed.found()
@@ -136,7 +136,7 @@ test('the node that died in a run is named, and what runs is found wherever it d
   expect(reasons.find(({ code }) => code === 'attempt-lost')?.text).toContain(first.host.name.slice(-8))
 })
 
-test('what is known of a lost attempt is told also by its node, once that is back', async () => {
+test('a restarted owner explains its lost attempt as the interim owner did', async () => {
   bed = new MeshBed(3, { routed: true, seed: 'back' })
   bed.handle('slow', async (run, node: BedNode) => {
     await node.sleep(1500)
@@ -169,7 +169,7 @@ test('what is known of a lost attempt is told also by its node, once that is bac
   expect(runs[0]?.worker).toBe(before.attempts[1]?.worker)
 
   await bed.restart(owner)
-  // Each range has an owner already before it has taken its own back.
+  // `settled` alone would return before the node has taken its ranges back.
   await bed.advance(5000)
   await bed.settled()
   expect(bed.ownerOf('long')).toBe(owner)

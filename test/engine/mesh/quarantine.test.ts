@@ -1,4 +1,4 @@
-/** Runs that wait for their turn after the death of a node: which they are, and how the judge of convergence sees them. */
+/** Tests which runs are quarantined after a node crash, and how the convergence checker treats them. */
 
 import { expect, test } from 'vitest'
 import { unconverged } from '../../../sim/mesh/checkers/convergence.ts'
@@ -6,7 +6,10 @@ import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
 import { PossibleStarts } from '../../../src/engine/runs/recovery.ts'
 import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
 
-/** Founds the mesh. Of so many ids those of one node are scheduled, and it loses power a second before they are due. */
+/**
+ * Bootstraps the mesh and schedules those of `length` IDs that node 0 owns. That node loses power one second before
+ * they are due.
+ */
 async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
   await bed.found()
   const dead = bed.nodes[0] as BedNode
@@ -18,7 +21,7 @@ async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
   return ids
 }
 
-test('stores differ only in tasks that their owner names as waiting, also before a first attempt', async () => {
+test('replicas differ only in tasks that the owner reports as waiting in quarantine', async () => {
   const bed = new MeshBed(3)
   bed.handle('work', (_, node) => node.sleep(1000))
   const ids = await dueAtTheDead(bed, 200)
@@ -31,7 +34,7 @@ test('stores differ only in tasks that their owner names as waiting, also before
     await bed.advance(600)
     const [before, inspections] = [apart, await inspect(bed)]
     apart = unconverged(inspections)
-    // A change may be under way at one look.
+    // A change may be in transit during one check, so only a repeated difference counts.
     expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
     for (const { waiting } of inspections) for (const id of waiting) waited.add(id)
   }
@@ -52,7 +55,7 @@ async function inspect(bed: MeshBed): Promise<Inspection[]> {
   return bed.done(Promise.all(looks))
 }
 
-test('a run may have begun at a dead node if it was due before that death was known, not while its range changed hands', () => {
+test('a run may have started on a dead node only if it was due before the failure was detected', () => {
   let now = 1000
   const starts = new PossibleStarts(
     () => now,
@@ -74,7 +77,7 @@ test('a run may have begun at a dead node if it was due before that death was kn
   expect([999, 1000, 1001, 1060].map(mayHaveBegun)).toEqual([true, true, false, false])
 })
 
-test('a run that began alone, and has come to a sleep, wakes like any other', async () => {
+test('a quarantined run that reaches a sleep wakes on time', async () => {
   const bed = new MeshBed(3)
   const lateMs = new Map<string, number>()
   const until = BEGAN_AT + 60_000

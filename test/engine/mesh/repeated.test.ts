@@ -1,4 +1,4 @@
-/** A call that is repeated after an error which leaves open whether it was carried out: its task has one run, with one id. */
+/** Retrying a call after an error with an unknown outcome must not create a second run. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type BedNode, MeshBed } from './bed.ts'
@@ -10,7 +10,7 @@ afterEach(async () => {
   await bed.stop()
 })
 
-/** `caller` does not own the task. */
+/** Bootstraps a mesh and picks a task that `caller` does not own. */
 async function founded() {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
@@ -22,7 +22,7 @@ async function founded() {
   return { caller, owner: bed.ownerOf(id), task: { name: 'work', id } }
 }
 
-test('at a node that has not heard of the first call', async () => {
+test('a retried call keeps its idempotency key on an owner that missed the first call', async () => {
   const { caller, owner, task } = await founded()
   const third = bed.nodes.find(node => node !== caller && node !== owner) as BedNode
   third.crash()
@@ -30,7 +30,7 @@ test('at a node that has not heard of the first call', async () => {
   bed.switch.disturb([owner.host], [caller.host], { slower: 3000 })
   const refused = expect(caller.api.schedule(task)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
   await bed.clock.runUntil(() => bed.entered.length > 0, 1000)
-  // It runs there, and nobody else hears of it.
+  // Only the owner knows that the task is running.
   expect(bed.entered.map(({ node }) => node)).toEqual([owner.number])
   bed.switch.partition([owner.host], [caller.host, third.host])
   await bed.done(refused, 20_000)
@@ -45,7 +45,7 @@ test('at a node that has not heard of the first call', async () => {
   expect(new Set(bed.entered.map(({ key }) => key)).size).toBe(1)
 })
 
-test('once the task has ended: it does not run again', async () => {
+test('a call retried after the task has finished does not run it again', async () => {
   const { caller, task } = await founded()
   const giveUp = new AbortController()
   const first = caller.api.schedule(task, { signal: giveUp.signal })

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { costOf, LOADS } from '../../../benchmarks/scale.ts'
 
-test.each(LOADS)('a task costs a mesh of 12 about what it costs one of 3: $name', async load => {
+test.each(LOADS)('a task costs about the same with 12 nodes as with 3: $name', async load => {
   const [small, large] = [await costOf(3, load, 1000), await costOf(12, load, 1000)]
-  // The parts of a list go to more nodes, in frames and writes of their own.
+  // A larger mesh splits a batch into more frames and writes, so batches compare only bytes.
   const counts =
     load.tasks === 1 ? ['sentBytes', 'writtenBytes', 'frames', 'writes'] : ['sentBytes', 'writtenBytes']
   for (const count of counts)

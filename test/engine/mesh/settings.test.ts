@@ -1,4 +1,4 @@
-/** Shared settings in a mesh: known at every node, changed by compare-and-set at whoever owns them. */
+/** Shared settings are visible on every node and are changed by compare-and-set on their owner. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../../src/api/local-node.ts'
@@ -26,7 +26,7 @@ function cutOff(nodes: readonly BedNode[]): void {
   )
 }
 
-/** What each node is told of the setting. */
+/** Watches the setting. Returns a live array with the latest values on each node. */
 function watched(name: 'alerts'): object[] {
   const heard: object[] = bed.nodes.map(() => ({}))
   for (const [i, node] of bed.nodes.entries())
@@ -36,7 +36,7 @@ function watched(name: 'alerts'): object[] {
   return heard
 }
 
-test('every node hears of a change within a second, and changes at once lose nothing', async () => {
+test('a setting change reaches every node within a second, and concurrent updates are not lost', async () => {
   bed = new MeshBed(4, { routed: true })
   await bed.found()
   const heard = watched('alerts')
@@ -53,7 +53,7 @@ test('every node hears of a change within a second, and changes at once lose not
   await bed.expectConverged()
 })
 
-test('a setting survives its owner, and all of a mesh that loses its power', async () => {
+test('a setting survives a crash of its owner and a mesh-wide power cut', async () => {
   bed = new MeshBed(3, { routed: true, segmentChangesMax: 2 })
   await bed.found()
   await bed.done(settingsOf(bed.nodes[0]).change('alerts', 'late', 7, null))
@@ -68,7 +68,7 @@ test('a setting survives its owner, and all of a mesh that loses its power', asy
   expect(valuesOf(await bed.done(settingsOf(owner).read('alerts')))).toEqual({ late: 8 })
 })
 
-test('the smaller part of a cut changes nothing, and hears of all after the heal', async () => {
+test('the minority side cannot change a setting and catches up after the partition', async () => {
   bed = new MeshBed(5, { routed: true })
   await bed.found()
   const heard = watched('alerts')
@@ -89,7 +89,7 @@ test('the smaller part of a cut changes nothing, and hears of all after the heal
   expect(heard).toEqual(bed.nodes.map(() => ({ late: 8 })))
 })
 
-test('what each side adds as the cut begins is there after the heal', async () => {
+test('entries added on both sides of an even split are merged afterwards', async () => {
   bed = new MeshBed(4, { routed: true })
   await bed.found()
   const heard = watched('alerts')
@@ -104,7 +104,7 @@ test('what each side adds as the cut begins is there after the heal', async () =
   ]
   const ends = await bed.done(Promise.allSettled(changes), 30_000)
   await bed.advance(30_000)
-  // Both halves go on, and have what the other lacks.
+  // Both halves keep accepting changes.
   await bed.done(settingsOf(other).change('alerts', 'later here', 3, null), 20_000)
   await bed.done(settingsOf(fourth).change('alerts', 'later there', 4, null), 20_000)
   bed.switch.heal()

@@ -1,4 +1,4 @@
-/** A node that stood still while others took its runs over: what it had begun does not end over what they have begun since. */
+/** An attempt on a suspended node must not override a newer attempt on another node. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -13,7 +13,7 @@ afterEach(async () => {
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
 
 test.each(GUARANTEES)(
-  'an older attempt of an %s run that ends after a sleep is refused, and told',
+  'the stale outcome of an %s run on a resumed node is discarded and emits late-end',
   async guarantee => {
     bed = new MeshBed(3, { routed: true })
     const late: unknown[] = []

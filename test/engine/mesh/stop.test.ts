@@ -1,13 +1,12 @@
-/** A node that stops takes nothing with it that the others need, and reads nothing more. */
+/** A node replicates its last outcomes before it shuts down. */
 
 import { expect, test } from 'vitest'
 import { BEGAN_AT, MeshBed } from './bed.ts'
 
-// Trace 57. A stops in an orderly way. A handler returns within its grace, its end is journaled, and the process
-// ends before the others have it. They hold A for away, and begin the run again. (rule 13)
-// Under the first of these two others had the end of a run, and the one that had come to act was not among them.
+// A handler returns during the grace period. If the node exited before replicating the outcome, another node would
+// repeat the run. With the first seed, the new owner was not among the replicas that had the outcome.
 test.each(['stop', 'stop8', 'another'])(
-  'trace 57: what ended while a node stopped is not run again by the others, however late they hear of it (%s)',
+  'runs that finish during shutdown are not repeated, despite slow replication (seed %s)',
   async seed => {
     const bed = new MeshBed(3, { seed })
     bed.handle('work', (_run, node) => node.sleep(500))

@@ -1,4 +1,7 @@
-/** An owner of strict tasks loses its epoch to another node, and takes the next one: what it wrote meanwhile does not count for that. */
+/**
+ * An owner of strict tasks loses its epoch to an interim owner and later acquires a new one. Changes that it did not
+ * commit must have no effect.
+ */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -6,7 +9,7 @@ import { rangeOf } from '../../../src/lib/hash.ts'
 import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
 
 const RANGE = rangeOf('t', RANGES)
-/** Other ids of that range. */
+/** Other task IDs in the same range. */
 const BESIDE = Array.from({ length: 400 }, (_, i) => `t${i}`).filter(id => rangeOf(id, RANGES) === RANGE)
 const TASK = { name: 'work', id: 't', at: BEGAN_AT, guarantee: 'exactly-once' } as const
 
@@ -34,7 +37,7 @@ async function heal(): Promise<void> {
   await bed.advance(30_000)
 }
 
-/** Gives the node a worker whose attempts take so long, and return their numbers. */
+/** Adds a worker whose handler takes `ms` and returns the attempt number. */
 function serve(node: BedNode, ms: number): void {
   const work = async (run: Run): Promise<number> => {
     await node.sleep(ms)
@@ -43,7 +46,10 @@ function serve(node: BedNode, ms: number): void {
   node.addWorker(`worker-${node.number}`, { work })
 }
 
-/** Attempt 1 of an exactly-once run is under way at its owner, which alone has the handler. `told`: the results in events. */
+/**
+ * Starts attempt 1 of an exactly-once run on its owner, the only node with the handler. `told` collects the results
+ * from run events.
+ */
 async function begun(ms: number, options: MeshBedOptions = {}) {
   bed = new MeshBed(3, { routed: true, ...options })
   await bed.found()
@@ -56,7 +62,7 @@ async function begun(ms: number, options: MeshBedOptions = {}) {
   return { owner, others: bed.nodes.filter(node => node !== owner), task, told }
 }
 
-test('the end that it wrote in the cut is no event', async () => {
+test('a completion on an isolated owner emits no event', async () => {
   const { owner, others, told } = await begun(2000)
   for (const node of others) serve(node, 2000)
   cutOff(owner)
@@ -66,7 +72,7 @@ test('the end that it wrote in the cut is no event', async () => {
   expect(told).toEqual([2])
 })
 
-test('the end that it wrote in the cut is no answer to a caller who waits there', async () => {
+test('a completion on an isolated owner does not resolve result() there', async () => {
   const { owner, others, task } = await begun(2000)
   for (const node of others) serve(node, 2000)
   const result = task.result()
@@ -76,11 +82,11 @@ test('the end that it wrote in the cut is no answer to a caller who waits there'
   expect(await bed.done(result)).toBe(2)
 })
 
-test('an end is told late if no other node has taken the epoch', async () => {
+test('a completion is reported late if no other node has acquired the epoch', async () => {
   const { owner, others, task, told } = await begun(2000)
   const result = task.result()
   for (const node of others) node.crash()
-  // It gives up its ranges as it wakes, and so takes a new epoch.
+  // A suspended node releases its ranges when it resumes, so it needs a new epoch.
   owner.pause(true)
   await bed.advance(10_000)
   owner.pause(false)
@@ -91,7 +97,10 @@ test('an end is told late if no other node has taken the epoch', async () => {
   expect(await bed.done(result)).toBe(1)
 })
 
-/** Another node takes the epoch, and nobody hears of it after that. The owner is with the third again, which is returned, and believes that it holds its own. */
+/**
+ * Lets a second node acquire the epoch, then isolates it. The owner reconnects to the third node without learning of
+ * that epoch. Returns the third node.
+ */
 async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
   const others = bed.nodes.filter(node => node !== owner)
   const acts = (node: BedNode): boolean => actsFor(node, id)
@@ -107,12 +116,12 @@ async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
   return third
 }
 
-test('a claim under the lost epoch enters no handler', async () => {
+test('a claim under a stale epoch does not invoke the handler', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', (_, node: BedNode) => node.sleep(40_000))
   await bed.found()
   const owner = bed.ownerOf('t')
-  // The mark of the first claim is refused while later ones wait for their copies.
+  // Stagger the tasks so that Raft rejects the first claim while later claims are still replicating.
   const at = BEGAN_AT + bed.now + 40_000
   const tasks = BESIDE.map(
     (id, i) => ({ name: 'work', id, at: at + 50 * i, guarantee: 'at-most-once' }) as const,
@@ -125,11 +134,11 @@ test('a claim under the lost epoch enters no handler', async () => {
   expect(bed.entered.map(({ task }) => task).sort()).toEqual(BESIDE.toSorted())
 })
 
-test('an attempt that outlasts its epoch completes over a claim in between that never counted', async () => {
+test('an attempt that outlasts its epoch wins over an uncommitted interim claim', async () => {
   const { owner, others, told } = await begun(50_000)
   for (const node of others) serve(node, 2000)
   await takenUnnoticed(owner)
-  // By this call the owner finds out, and takes the next epoch.
+  // This call makes the owner detect its stale epoch and acquire the next one.
   const later = { name: 'work', id: BESIDE[0] as string, after: '1h', guarantee: 'exactly-once' } as const
   await bed.done(owner.api.schedule(later), 20_000)
   await bed.advance(30_000)
@@ -139,7 +148,7 @@ test('an attempt that outlasts its epoch completes over a claim in between that 
   expect(told).toEqual([1])
 })
 
-/** Attempt 1 has ended under the epoch that its owner had lost. The node in between has claimed the run, and is still cut off. */
+/** Finishes attempt 1 under a stale epoch. The interim owner has tried to claim the run and is still isolated. */
 async function endedUnnoticed() {
   const { owner, others, task, told } = await begun(30_000)
   for (const node of others) serve(node, 2000)
@@ -148,7 +157,7 @@ async function endedUnnoticed() {
   return { owner, task, told }
 }
 
-test('an end under the lost epoch that was answered wins over a claim in between', async () => {
+test('an acknowledged completion wins over an interim claim', async () => {
   const { task, told } = await endedUnnoticed()
   expect(await bed.done(task.result(), 20_000)).toBe(1)
   await heal()
@@ -159,7 +168,7 @@ test('an end under the lost epoch that was answered wins over a claim in between
   await bed.expectConverged()
 })
 
-test('an answered end of a task whose record lives on wins too, after a restart of its owner', async () => {
+test('an acknowledged completion of a keyed task wins after its owner restarts', async () => {
   bed = new MeshBed(3, { routed: true })
   await bed.found()
   const given = { name: 'work', key: 'k', guarantee: 'exactly-once' } as const
@@ -182,18 +191,18 @@ test('an answered end of a task whose record lives on wins too, after a restart 
   await bed.expectConverged()
 })
 
-test('an answered end wins too where its ended record was on the disk only', async () => {
+test('an acknowledged completion wins after its record was flushed to the index', async () => {
   const { owner, others, told } = await begun(30_000, { segmentChangesMax: 4 })
   for (const node of others) serve(node, 2000)
   await takenUnnoticed(owner)
   await bed.advance(20_000)
-  // More changes, so that the journal no longer has the end.
+  // Write enough changes to move the completion out of the journal.
   for (let i = 0; i < 20; i++) await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
   await bed.advance(15_000)
   await owner.stop()
   await bed.restart(owner)
   await bed.advance(15_000)
-  // The task of before the restart can't ask any more: another one does, by that id.
+  // The old task handle is closed, so point a new handle at the same ID.
   const asking = await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
   const task = Object.assign(asking, { id: 't' })
   expect(await bed.done(task.result(), 20_000)).toBe(1)
@@ -208,7 +217,7 @@ test('an outcome that arrives between two epochs is committed in the next one', 
   for (const node of others) serve(node, 2000)
   const third = await takenUnnoticed(owner)
   await bed.done(owner.api.schedule({ ...TASK, id: BESIDE[0] as string, name: 'other' }), 20_000)
-  // Alone it takes no epoch when it wakes.
+  // Without a majority, the owner cannot acquire an epoch when it resumes.
   third.crash()
   owner.pause(true)
   await bed.advance(10_000)
@@ -222,9 +231,9 @@ test('an outcome that arrives between two epochs is committed in the next one', 
   expect(told).toEqual([1])
 })
 
-test('a cancel that was answered wins over the end that it wrote in the cut', async () => {
+test('an acknowledged cancel wins over a completion on the isolated owner', async () => {
   const { owner, task } = await begun(5000)
-  // So that the next holder does not claim the run.
+  // The freeze keeps the next owner from claiming the run.
   await bed.done(owner.api.freeze({ for: '1h', wait: false }))
   cutOff(owner)
   await bed.advance(30_000)
@@ -234,7 +243,7 @@ test('a cancel that was answered wins over the end that it wrote in the cut', as
   await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
 })
 
-test('an end that comes to the next holder, where a caller waits, wins over a claim in between', async () => {
+test('a completion handed to the next owner wins over an interim claim', async () => {
   const { owner, others, task, told } = await begun(60_000)
   for (const node of others) serve(node, 2000)
   const third = await takenUnnoticed(owner)
@@ -256,7 +265,7 @@ async function newestRun(node: BedNode) {
   return run as NonNullable<typeof run>
 }
 
-test('a cancel of a run under the lost epoch that was answered wins over a claim in between', async () => {
+test('an acknowledged cancel of a run wins over an interim claim', async () => {
   const { owner, others, task, told } = await begun(100_000)
   for (const node of others) serve(node, 2000)
   await takenUnnoticed(owner)
@@ -268,7 +277,7 @@ test('a cancel of a run under the lost epoch that was answered wins over a claim
   await bed.expectConverged()
 })
 
-test('a run is not made again after a cancel was told that it has ended', async () => {
+test('a run is not repeated after cancel() has reported it as finished', async () => {
   const { owner, task, told } = await endedUnnoticed()
   expect(await bed.done(owner.api.cancel('t'), 30_000)).toBe(false)
   await heal()
@@ -276,7 +285,10 @@ test('a run is not made again after a cancel was told that it has ended', async 
   expect(await bed.done(task.result())).toBe(1)
 })
 
-/** The owner writes a cancel in the cut, long after another node has begun attempt 2, which takes so long. The call is repeated after the heal. */
+/**
+ * Calls cancel on the isolated owner after another node has started attempt 2, which takes `ms`. The call is retried
+ * when the partition heals.
+ */
 async function cancelledInCut(what: 'task' | 'run', ms: number) {
   const { owner, others, task, told } = await begun(100_000)
   for (const node of others) serve(node, ms)
@@ -291,7 +303,7 @@ async function cancelledInCut(what: 'task' | 'run', ms: number) {
 }
 
 test.each(['task', 'run'] as const)(
-  'a cancel of a %s in the cut says that it came after the completion',
+  'cancelling a %s on the isolated owner returns false if the majority has completed it',
   async what => {
     const { answer, task } = await cancelledInCut(what, 500)
     expect(answer).toBe(false)
@@ -299,14 +311,14 @@ test.each(['task', 'run'] as const)(
   },
 )
 
-test('a cancel of a run in the cut ends the attempt of the holder in between', async () => {
+test("a cancel sent to the isolated owner ends the interim owner's attempt after the partition", async () => {
   const { answer, task, told } = await cancelledInCut('run', 60_000)
   expect(answer).toBe(true)
   expect(told).not.toContain(2)
   await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
 })
 
-test('a cancel of a run that was never claimed wins over a claim in the cut', async () => {
+test('a cancel of an unclaimed run wins over a claim on the isolated owner', async () => {
   bed = new MeshBed(3, { routed: true })
   await bed.found()
   const owner = bed.ownerOf('t')
@@ -326,7 +338,7 @@ test('a cancel of a run that was never claimed wins over a claim in the cut', as
   await bed.expectConverged()
 })
 
-test('a dead task that is cancelled says so at once, and later', async () => {
+test('result() reports RUN_CANCELLED from the moment a dead task is cancelled', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', () => Promise.reject(new Error('no')))
   await bed.found()

@@ -1,4 +1,4 @@
-/** Strict tasks in a mesh, in the courses of events that would break them. */
+/** Tests the guarantees of strict tasks during crashes and partitions. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../../src/api/handlers/run.ts'
@@ -20,7 +20,7 @@ const cutOff = (node: BedNode): void => {
 
 const STRICT = ['exactly-once', 'at-most-once'] as const
 
-test.each(STRICT)('an %s task runs once, with a fence that grows from run to run', async guarantee => {
+test.each(STRICT)('fencing tokens of an %s task increase strictly across a failover', async guarantee => {
   bed = new MeshBed(3, { routed: true })
   const fences: string[] = []
   bed.handle('work', (run: Run) => void fences.push(run.fence as string))
@@ -34,7 +34,7 @@ test.each(STRICT)('an %s task runs once, with a fence that grows from run to run
   expect(fences.toSorted()).toEqual(fences)
 })
 
-test('the runs of a dead node: exactly-once begins again, of at-most-once nobody knows', async () => {
+test('after a node crash, an exactly-once run is retried and an at-most-once run is unknown', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('slow', (_, node: BedNode) => node.sleep(4000))
   await bed.found()
@@ -55,7 +55,7 @@ test('the runs of a dead node: exactly-once begins again, of at-most-once nobody
   expect(bed.entered.filter(({ task }) => task === 't-at-most-once')).toHaveLength(1)
 })
 
-test('a node that is cut off begins no strict run, and one that it had begun no longer counts', async () => {
+test('an isolated node starts no strict run, and its active attempt is superseded', async () => {
   bed = new MeshBed(3, { routed: true })
   const owned: string[] = []
   bed.handle('slow', async (run: Run, node: BedNode) => {
@@ -92,7 +92,7 @@ test.each([
   { guarantee: 'at-least-once', away: 'was cut off' },
   { guarantee: 'at-least-once', away: 'slept' },
 ] as const)(
-  'after its node $away the newest attempt of an $guarantee run counts, and it alone',
+  'after a node $away, only the newest attempt of an $guarantee run passes assertOwned',
   async each => {
     bed = new MeshBed(3, { routed: true })
     const told: string[] = []
@@ -127,12 +127,12 @@ test.each([
   },
 )
 
-test('an attempt that nobody else can speak for is told so, by a code of its own', async () => {
+test('assertOwned rejects with UNCONFIRMED on an isolated node', async () => {
   bed = new MeshBed(3, { routed: true })
   const told: string[] = []
   bed.handle('transfer', async (run: Run, node: BedNode) => {
     if (run.attempt > 1) return
-    // Until the others have heard that it began.
+    // Wait until the start is replicated.
     await node.sleep(200)
     cutOff(node)
     await run.assertOwned().catch(error => told.push(error.code))
@@ -147,7 +147,7 @@ test('an attempt that nobody else can speak for is told so, by a code of its own
   expect(told).toEqual(['UNCONFIRMED', 'UNCONFIRMED'])
 })
 
-test('a cancel that was answered holds on both sides of a cut', async () => {
+test('an acknowledged cancel prevents the run on both sides of a partition', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await bed.found()
@@ -164,7 +164,7 @@ test('a cancel that was answered holds on both sides of a cut', async () => {
   expect(bed.entered).toEqual([])
 })
 
-test('after a recovery strict tasks go on within seconds, also at stores that do not vote', async () => {
+test('strict tasks resume within seconds of recover(), including on non-voters', async () => {
   bed = new MeshBed(7, { routed: true })
   bed.handle('work')
   await bed.found()
@@ -177,7 +177,7 @@ test('after a recovery strict tasks go on within seconds, also at stores that do
     ...BedNode[],
   ]
   expect(lost).toHaveLength(2)
-  // Until each task has its third copy.
+  // Wait until each task has three replicas.
   await bed.advance(2000)
   for (const node of lost) node.crash()
   await bed.advance(80_000)
@@ -187,7 +187,7 @@ test('after a recovery strict tasks go on within seconds, also at stores that do
   expect(bed.entered.map(({ task }) => task).sort()).toEqual(ids.sort())
 })
 
-test('without most of the stores strict tasks wait, and ordinary ones go on; the refusal names who is missed', async () => {
+test('without a majority only at-least-once tasks run, and strict calls name the missing nodes', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')
   await bed.found()
@@ -210,7 +210,7 @@ test('without most of the stores strict tasks wait, and ordinary ones go on; the
   expect(bed.entered.map(({ task }) => task)).toEqual(['plain', 'strict'])
 })
 
-test('a strict follow-up is made with the end of its run, and runs once', async () => {
+test('a strict follow-up is created when its parent completes, and runs once', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('first', run => {
     for (let i = 0; i < 4; i++) run.schedule({ name: 'second', guarantee: 'at-most-once' })

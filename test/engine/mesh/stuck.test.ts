@@ -1,4 +1,4 @@
-/** Connections on which nothing gets on for a while: what one has is soon with all. */
+/** Replicas converge soon after stalled connections recover. */
 
 import { afterEach, expect, test } from 'vitest'
 import { type Disturbance, SILENCE_MS } from '../../../sim/network/link.ts'
@@ -11,7 +11,7 @@ afterEach(async () => {
   await bed.stop()
 })
 
-/** All links are so for a while, in which tasks are made. */
+/** Disturbs all links for `ms` while scheduling tasks. */
 async function disturbed(disturbance: Disturbance, ms: number, gapMs?: number): Promise<void> {
   const hosts = bed.nodes.map(({ host }) => host)
   const end = bed.switch.disturb(hosts, hosts, disturbance)
@@ -21,7 +21,7 @@ async function disturbed(disturbance: Disturbance, ms: number, gapMs?: number): 
 
 let made = 0
 
-/** Tasks are made for so long; nobody waits for an answer. */
+/** Schedules tasks for `ms` without awaiting the responses. */
 async function busy(ms: number, gapMs = 100): Promise<void> {
   for (const until = bed.now + ms; bed.now < until; ) {
     for (const { api } of bed.up)
@@ -36,17 +36,17 @@ async function found(size: number): Promise<void> {
   await bed.found()
 }
 
-test('after a moment in which all was very slow the connections are made anew, and all have the same', async () => {
+test('replicas converge after all connections stall briefly', async () => {
   await found(3)
   await busy(1000)
-  // What is sent now would arrive in a minute or later, and holds back all that comes behind it.
+  // Frames sent now take at least a minute and block all later frames.
   await disturbed({ slower: 600_000 }, 1500)
   await bed.advance(SILENCE_MS + 10_000)
   await bed.expectConverged()
   expect(bed.nodes.flatMap(node => node.engine.mesh?.membership.suspects ?? [])).toEqual([])
 })
 
-test('after one way of one pair was very slow all have the same, and nobody was away', async () => {
+test('replicas converge with the same membership after one direction of a link stalls', async () => {
   await found(3)
   const views = (): string[] => bed.nodes.map(node => node.engine.mesh?.status().view ?? '')
   const before = views()
@@ -60,14 +60,14 @@ test('after one way of one pair was very slow all have the same, and nobody was 
   expect(views()).toEqual(before)
 })
 
-test('after links have lost a third of what was sent all have the same within ten seconds', async () => {
+test('replicas converge within ten seconds after heavy packet loss', async () => {
   await found(3)
   await disturbed({ loss: 0.3 }, 40_000, 500)
   await bed.advance(10_000)
   await bed.expectConverged()
 })
 
-test('after a cut in which connections backed off all have the same within ten seconds', async () => {
+test('replicas converge within ten seconds after a partition that caused connection backoff', async () => {
   await found(5)
   for (const ms of [14_000, 30_000]) {
     const [first, second, ...others] = bed.nodes.map(({ host }) => host)

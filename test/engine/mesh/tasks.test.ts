@@ -1,4 +1,4 @@
-/** Whole engines keep every task on R stores, and one of them acts. */
+/** Tests task replication, ownership and failover with complete engines. */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
@@ -12,7 +12,7 @@ afterEach(async () => {
 })
 
 describe('a mesh of three', () => {
-  test('carries out what any node acts for once, and all have the same of it', async () => {
+  test('runs each task once and keeps its replicas equal', async () => {
     bed = new MeshBed(3)
     bed.handle('work')
     await bed.found()
@@ -24,7 +24,7 @@ describe('a mesh of three', () => {
     await bed.expectConverged()
   })
 
-  test('keeps to the instants of a recurring task when the node that acts for it dies', async () => {
+  test('runs every occurrence of a recurring task when its owner crashes', async () => {
     bed = new MeshBed(3)
     bed.handle('tick')
     await bed.found()
@@ -35,14 +35,14 @@ describe('a mesh of three', () => {
     await bed.advance(20_000)
     const instants = bed.entered.map(({ scheduledAt }) => scheduledAt)
     expect(before).toBeGreaterThanOrEqual(4)
-    // Every second has its run, also those of the time without an owner.
+    // Every occurrence ran, including those that were due while the range had no owner.
     for (let i = 1; i < instants.length; i++)
       expect([0, 1000]).toContain((instants[i] as number) - (instants[i - 1] as number))
     expect(instants.at(-1)).toBeGreaterThan(20_000)
     expect(new Set(bed.entered.map(({ node }) => node)).size).toBe(2)
   })
 
-  test('starts the attempt of a dead node again, and not one that has ended', async () => {
+  test('retries the attempt of a crashed node once, with the same idempotency key', async () => {
     bed = new MeshBed(3)
     bed.handle('slow', (_, node: BedNode) => node.sleep(3000))
     await bed.found()
@@ -57,7 +57,7 @@ describe('a mesh of three', () => {
     expect(bed.entered).toHaveLength(2)
   })
 
-  test('has what was acknowledged after all of it lost its power', async () => {
+  test('keeps acknowledged tasks after a power cut on all nodes', async () => {
     bed = new MeshBed(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
@@ -74,7 +74,7 @@ describe('a mesh of three', () => {
     )
   })
 
-  test('gives a node that lost its disk everything again, and nothing is lost with it', async () => {
+  test('restores all replicas on a node that lost its disk', async () => {
     bed = new MeshBed(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
@@ -89,7 +89,7 @@ describe('a mesh of three', () => {
     await bed.expectConverged()
   })
 
-  test('a cancel is firm once all have it, and nothing starts after it', async () => {
+  test('does not start a task after an acknowledged cancel', async () => {
     bed = new MeshBed(3)
     bed.handle('work')
     await bed.found()
@@ -115,7 +115,7 @@ describe('a mesh of three', () => {
     await bed.expectConverged()
   })
 
-  test('a follow-up of another range is as late as its way there takes', async () => {
+  test('starts a follow-up in another range within 5 ms', async () => {
     bed = new MeshBed(3)
     bed.handle('first', async run => {
       for (let i = 0; i < 5; i++) await run.schedule({ name: 'second' })
@@ -134,7 +134,7 @@ describe('a mesh of three', () => {
     expect(Math.max(...late)).toBeLessThan(5)
   })
 
-  test('hands its ranges over when it stops, and no instant is missed', async () => {
+  test('hands over the ranges of a stopping node without long delays or duplicate runs', async () => {
     bed = new MeshBed(3)
     bed.handle('tick')
     await bed.found()
@@ -150,7 +150,7 @@ describe('a mesh of three', () => {
 })
 
 describe('a mesh that grows', () => {
-  test('from one node, which keeps no ended records, runs each task once while the second joins', async () => {
+  test('runs each task once while a second node joins', async () => {
     bed = new MeshBed(1)
     bed.handle('work')
     await bed.found()
@@ -168,7 +168,7 @@ describe('a mesh that grows', () => {
     expect(new Set(bed.entered.map(({ node }) => node)).size).toBe(2)
   })
 
-  test('copies ranges to a node that joins, which then acts for its part', async () => {
+  test('copies ranges to a joining node, which then owns some of them', async () => {
     bed = new MeshBed(3, { segmentChangesMax: 8 })
     bed.handle('work')
     await bed.found()
@@ -183,7 +183,7 @@ describe('a mesh that grows', () => {
   })
 })
 
-/** An id of that name in each range. */
+/** Returns one ID per range, with the given prefix. */
 function idsOf(name: string): string[] {
   const ids: string[] = []
   for (let range = 0; range < RANGES; range++) {
@@ -195,11 +195,9 @@ function idsOf(name: string): string[] {
 }
 
 describe('a mesh that grows and shrinks', () => {
-  // Trace 47. A store that left the list keeps a record whose run is under way, in custody; its list is retired.
-  // The run ends, all that keep the range have its end, and forget it. The store comes into the list again, and
-  // copies: its run stays open beside a context that covers the end, for good, and is run again when it acts. (rule
-  // 9)
-  test('trace 47: has forgotten what ended while a store that knew of it was in no list', async () => {
+  // A former replica retains a record with an open run. The run finishes, and the current replicas prune it. When the
+  // former replica rejoins the list, it must drop the stale run instead of running it again.
+  test('does not repeat a run that finished while a returning replica was out of the list', async () => {
     bed = new MeshBed(3)
     bed.handle('flaky', run => {
       if (run.attempt === 1) throw new Error('not yet')
@@ -211,7 +209,7 @@ describe('a mesh that grows and shrinks', () => {
       await bed.call(node => node.schedule({ name: 'flaky', id, after: 3_600_000, retry }))
     for (const id of ids) await bed.call(node => node.trigger(id))
     await bed.advance(1000)
-    // It keeps what the fourth takes over from it, as it never hears that the fourth has it.
+    // The third node retains its former ranges, because it cannot confirm that the fourth has copied them.
     const third = bed.nodes[2] as BedNode
     const fourth = bed.add()
     bed.switch.partition([third.host], [fourth.host])

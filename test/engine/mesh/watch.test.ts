@@ -1,4 +1,4 @@
-/** node.watch() in a mesh: any node tells of all. */
+/** `node.watch()` on any node delivers the events of the whole mesh. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { MeshEvent, WatchFilter } from '../../../src/api/types.ts'
@@ -33,7 +33,7 @@ const schedule = (from: number, count: number): Promise<unknown> =>
     ),
   )
 
-test('one node tells of the runs of all nodes, each once', async () => {
+test('a watcher receives each run event of every node once', async () => {
   await meshOf(4)
   const events = watched(bed.nodes[3] as BedNode, { types: ['run'] })
   await bed.advance(1000)
@@ -45,7 +45,7 @@ test('one node tells of the runs of all nodes, each once', async () => {
   expect(new Set(events.map(({ node }) => node)).size).toBe(4)
 })
 
-test('a node without a watcher anywhere makes no event, and one far away is enough', async () => {
+test('nodes produce events only while some node has a watcher', async () => {
   await meshOf(3)
   const watchers = () => bed.nodes.map(({ engine }) => engine.events.watcher !== undefined)
   expect(watchers()).toEqual([false, false, false])
@@ -58,7 +58,7 @@ test('a node without a watcher anywhere makes no event, and one far away is enou
   expect(watchers()).toEqual([false, false, false])
 })
 
-test('what was lost in a cut is a gap, and the rest goes on', async () => {
+test('events lost in a partition are reported as a gap, and delivery resumes', async () => {
   await meshOf(3)
   const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
   await bed.advance(1000)
@@ -83,7 +83,7 @@ test('what was lost in a cut is a gap, and the rest goes on', async () => {
   expect(events.filter(event => 'task' in event && /^t1\d\d$/.test(event.task))).toHaveLength(30)
 })
 
-test('runs that end while all stores are away are told once these are back', async () => {
+test('runs that finish during a storage outage are reported after it ends', async () => {
   await meshOf(3)
   const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
   await bed.advance(1000)
@@ -98,7 +98,7 @@ test('runs that end while all stores are away are told once these are back', asy
   expect(events.map(event => 'task' in event && event.task).sort()).toEqual(tasks.map(({ id }) => id).sort())
 })
 
-test('the end of a strict run whose range has moved meanwhile is told, or is a gap', async () => {
+test('a strict run whose range moves produces one event or is counted in a gap', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work', (_, node) => node.sleep(20_000))
   await bed.found()
@@ -119,7 +119,7 @@ test('the end of a strict run whose range has moved meanwhile is told, or is a g
   expect(counts.reduce((sum, count) => sum + count, 0)).toBe(30)
 })
 
-test('a setting that was changed is known everywhere at once', async () => {
+test('a setting change reaches every node within 50 ms', async () => {
   await meshOf(4)
   const settings = bed.nodes.map(
     ({ api }) => (api as unknown as import('../../../src/api/local-node.ts').LocalNode).settings,

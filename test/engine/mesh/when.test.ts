@@ -1,4 +1,4 @@
-/** The marks of tasks with `when`, in the stores of a mesh. */
+/** Tests the stored markers that track the dependencies of `when` tasks in a mesh. */
 
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
@@ -31,7 +31,7 @@ async function marks(): Promise<number> {
 
 const reports = (): number => bed.entered.filter(({ task }) => task.startsWith('report')).length
 
-test('they do not grow with runs and deploys, and go with their task', async () => {
+test('markers do not accumulate across runs and replacements, and are removed with their task', async () => {
   await founded(3, { endedKeepMs: 1000 })
   const report = { id: 'report', name: 'work', when: { all: ['load', 'rates'] } }
   for (let payload = 0; payload < 4; payload++) {
@@ -40,7 +40,7 @@ test('they do not grow with runs and deploys, and go with their task', async () 
     await complete('load')
   }
   await bed.advance(60_000)
-  // Two that it waits, what it has taken, and one completion.
+  // There are two subscription markers, one marker of consumed completions and one pending completion.
   expect([reports(), await marks()]).toEqual([4, 4])
   await bed.call(node => node.schedule({ ...report, id: 'report-once', max: 1 }))
   await bed.call(node => node.cancel('report'))
@@ -50,7 +50,7 @@ test('they do not grow with runs and deploys, and go with their task', async () 
   await bed.expectConverged()
 })
 
-test('a node that starts reads them all, also without room for what is due', async () => {
+test('a restarted node loads all markers even if the due loader is full', async () => {
   const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 8, pageMax: 2 }
   await founded(1, { segmentChangesMax: 4, engine: { dueLoader } })
   const ids = Array.from({ length: 40 }, (_, i) => `load${i}`)
@@ -67,7 +67,7 @@ test('a node that starts reads them all, also without room for what is due', asy
   expect(bed.entered).toHaveLength(280)
 })
 
-test('a store that joins later, and is the last one left, knows who waits and what has completed', async () => {
+test('nodes that join later receive the subscriptions and completions', async () => {
   await founded(1, { segmentChangesMax: 4 })
   await bed.call(node => node.schedule({ id: 'report', name: 'work', when: { all: ['load', 'rates'] } }))
   await complete('load')
@@ -88,7 +88,7 @@ test('a completion that is delivered again, long after its run, does not count t
   await complete('load')
   const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as ScheduleCalls]
   await complete('rates')
-  // Ids that have ended are forgotten as others come.
+  // Finish other tasks to displace the completion's ID from the recent results.
   for (let i = 0; i < 4; i++) {
     await bed.advance(120_000)
     await complete(...Array.from({ length: 40 }, (_, n) => `other-${i}-${n}`))
@@ -100,7 +100,7 @@ test('a completion that is delivered again, long after its run, does not count t
   expect(reports()).toBe(2)
 })
 
-test('a completion that comes late does not count for a task that was cancelled and made anew meanwhile', async () => {
+test('a late completion does not count for a task that was cancelled and recreated', async () => {
   await founded(3)
   const report = { id: 'report', name: 'work', when: { all: ['load', 'rates'] } }
   await bed.call(node => node.schedule(report))

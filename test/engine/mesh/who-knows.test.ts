@@ -1,4 +1,4 @@
-/** Who owns a task may not have heard of it, or of its end: nobody is told that there is none as long as others know it. */
+/** An owner may not know a task or its result. It must not report NOT_FOUND while another node knows the task. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { Task } from '../../../src/api/types.ts'
@@ -24,11 +24,11 @@ function scheduled({ api }: BedNode, after = 0): Promise<Task[]> {
   return bed.done(api.schedule(IDS.map(id => ({ name: 'work', id, after }))) as Promise<Task[]>)
 }
 
-test('the result of what had ended before the acting node came', async () => {
+test('a new owner returns the results of tasks that finished before it joined', async () => {
   const [first, , last] = await founded()
   const tasks = await scheduled(first)
   await bed.advance(5000)
-  // It comes back with nothing, and copies what is still to come.
+  // The node returns with an empty disk and copies only unfinished tasks.
   last.crash()
   last.wipe()
   await bed.restart(last)
@@ -44,7 +44,7 @@ test('the result of what had ended before the acting node came', async () => {
   await expect(bed.done(last.api.cancel('never-made'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
 })
 
-test('a task that is pending, and that the node which begins to act has not heard of', async () => {
+test('a cancel on an owner that lacks the task succeeds once the other replicas return', async () => {
   const [first, second, last] = await founded()
   bed.switch.partition([last.host], [first.host, second.host])
   await bed.advance(20_000)
@@ -52,7 +52,7 @@ test('a task that is pending, and that the node which begins to act has not hear
   first.crash()
   second.crash()
   bed.switch.heal()
-  // Alone it acts, unsure of what others may have acknowledged.
+  // The remaining node takes ownership without knowing what the others acknowledged.
   await bed.advance(40_000)
   expect(last.engine.mesh?.ranges.status().unsure).toBeGreaterThan(0)
   const cancelled = last.api.cancel('t0')

@@ -1,4 +1,4 @@
-/** Against a model: whatever takes how long, what is about one task is done in the order in which it was asked for. */
+/** Property test: calls for one task execute in request order, however long each takes. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -10,7 +10,7 @@ const TASKS = ['a', 'b', 'c'] as const
 interface Asked {
   readonly tasks: readonly string[]
   readonly isChange: boolean
-  /** Turns that it takes; 0: it is done at once. */
+  /** The duration in microtasks. Zero means synchronous. */
   readonly takes: number
   readonly fails: boolean
 }
@@ -22,7 +22,7 @@ const asked: fc.Arbitrary<Asked> = fc.record({
   fails: fc.boolean(),
 })
 
-test('changes of a task, and looks at it, keep their order, also behind one that failed', async () => {
+test('changes and reads of a task wait for earlier changes, even failed ones', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(asked, { maxLength: 12 }), async list => {
       const order = new TaskOrder()
@@ -45,7 +45,7 @@ test('changes of a task, and looks at it, keep their order, also behind one that
       expect(done.toSorted((a, b) => a - b)).toEqual(list.map((_, i) => i))
       for (const [i, { tasks, isChange }] of list.entries()) {
         for (const [j, other] of list.entries()) {
-          // What only looks holds nobody up.
+          // Reads do not block later calls.
           if (j >= i || !other.isChange || !other.tasks.some(id => tasks.includes(id))) continue
           expect(done.indexOf(j), `${j} before ${i}${isChange ? '' : '?'}`).toBeLessThan(done.indexOf(i))
         }

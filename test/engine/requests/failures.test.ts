@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { Failures, PAUSE_MS } from '../../../src/engine/requests/results.ts'
 
-test('the first of a name is told of, and those after it with the next one after a minute', () => {
+test("a handler's first failure is reported, and later ones are aggregated for a minute", () => {
   let now = 0
   const failures = new Failures(() => now)
   expect(failures.add('mail')).toBe(1)
@@ -13,7 +13,7 @@ test('the first of a name is told of, and those after it with the next one after
   expect(failures.add('report')).toBe(1)
 })
 
-test('a clock that was set back silences none for longer than that', () => {
+test('setting the clock back does not suppress failure reports', () => {
   let now = 10 * PAUSE_MS
   const failures = new Failures(() => now)
   expect(failures.add('mail')).toBe(1)
@@ -21,7 +21,7 @@ test('a clock that was set back silences none for longer than that', () => {
   expect(failures.add('mail')).toBe(1)
 })
 
-test('names are forgotten beyond a thousand', () => {
+test('at most 1,000 handler names are tracked', () => {
   const failures = new Failures(() => 0)
   for (let i = 0; i < 1001; i++) expect(failures.add(`name-${i}`)).toBe(1)
   expect(failures.add('name-0')).toBe(1)

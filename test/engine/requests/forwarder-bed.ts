@@ -1,6 +1,6 @@
 /**
- * A forwarder between clients and nodes that are stubs: the test says which node owns a range, and when links are lost.
- * The nodes share what was carried out, as those of a mesh do: a request that comes again changes nothing.
+ * A forwarder fixture with stub clients and nodes. The test controls range ownership and link failures. The nodes share
+ * one request log, so a repeated request has no effect.
  */
 
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -32,7 +32,7 @@ export class StubLink {
   forgotten = 0
   heard: () => void = () => undefined
   #next = 1
-  /** Of the session there. */
+  /** The rejection state of the remote session. */
   readonly #refusalEpochs = new RefusalEpochs()
 
   constructor(bed: ForwarderBed, node: string) {
@@ -97,7 +97,7 @@ export class StubLink {
   }
 }
 
-/** The answers to one client's calls, by number. */
+/** A client that records its responses by call number. */
 export class StubClient implements Client {
   readonly answers = new Map<number, Array<ReadonlyArray<CarillonError | undefined>>>()
 
@@ -125,22 +125,22 @@ export class StubClient implements Client {
 export class ForwarderBed {
   readonly clock = new VirtualClock()
   readonly links = new Map<string, StubLink>()
-  /** By range; 'here' is this node. */
+  /** The owner of each range. 'here' is the local node. */
   readonly owners: Array<string | undefined>
   /** Nodes that do not answer. */
   readonly mute = new Set<string>()
-  /** Nodes that take nothing new. */
+  /** Nodes that reject new tasks because they are closing. */
   readonly closing = new Set<string>()
   /** Nodes whose stores have no room. */
   readonly full = new Set<string>()
   readonly done: string[] = []
-  /** By question that was answered: how many changes had been carried out. */
+  /** For each answered query, the number of changes executed before it. */
   readonly seen = new Map<string, number>()
   readonly #doneSet = new Set<string>()
   readonly forwarder: Forwarder
-  /** What `result` waits for has come. */
+  /** Whether awaited runs have finished. If false, `result` calls stay pending. */
   ends = true
-  /** Nodes name as owner whoever this says. */
+  /** The owner hint that nodes include in a rejection. */
   hint: (range: number) => string | undefined = range => this.owners[range]
   known: (range: number) => string | undefined = range => this.owners[range]
   forgottenHere = 0
@@ -201,7 +201,9 @@ export class ForwarderBed {
     return this.mute.has(node)
   }
 
-  /** Keys are `range-client-task`, with the request behind a slash where there are several of a task; questions end in `?`. */
+  /**
+   * Executes or rejects a call. A key is `range-client-task`, optionally followed by `/request`. Query keys end in `?`.
+   */
   carryOut(node: string, key: string, round: Round, isNew = false): CarillonError | undefined {
     const range = Number(key.split('-')[0])
     let own: CarillonError | undefined

@@ -1,4 +1,4 @@
-/** What others know of a task, where the owner knows nothing. */
+/** Tests how an owner merges the responses of other nodes about a task that it does not know. */
 
 import { expect, test } from 'vitest'
 import { isOpenRemotely, remoteEnd, runsElsewhere } from '../../../src/engine/requests/merged-answers.ts'
@@ -17,10 +17,10 @@ const known = (...answers: Array<Partial<KnownTask>>) => ({
 
 test.each([
   ['nobody knows it', known({}, {}), undefined],
-  ['one keeps its end', known({}, { runs: [run(5, 'completed')] }), 't@5'],
-  ['one has it open still', known({}, { task: task({}) }), 'open'],
+  ['one node has its result', known({}, { runs: [run(5, 'completed')] }), 't@5'],
+  ['one node has it pending', known({}, { task: task({}) }), 'open'],
   [
-    'one has heard of its end, another has not',
+    'one node has its result and another is stale',
     known({ runs: [run(5, 'completed')] }, { task: task({}) }),
     't@5',
   ],
@@ -29,17 +29,17 @@ test.each([
     known({ task: task({ state: 'running', nextAt: null, lastAt: 5 }), runs: [run(5, 'running')] }),
     'open',
   ],
-  ['it was made again since', known({ runs: [run(5, 'completed')], task: task({ nextAt: 9 }) }), 'open'],
+  ['it was recreated', known({ runs: [run(5, 'completed')], task: task({ nextAt: 9 }) }), 'open'],
   ['it recurs', known({ task: task(every), runs: [run(5, 'completed')] }), 'open'],
   ['it is dead', known({ task: task({ state: 'dead', nextAt: null }), runs: [run(5, 'failed')] }), 't@5'],
-  ['somebody has not answered', { ...known({}), isWhole: false }, 'open'],
-])('the end of a task: %s', (_, elsewhere, wanted) => {
+  ['a node has not responded', { ...known({}), isWhole: false }, 'open'],
+])('remoteEnd determines the outcome of a task when %s', (_, elsewhere, wanted) => {
   const end = remoteEnd('t', elsewhere)
   expect(typeof end === 'object' ? end.id : end).toBe(wanted)
   expect(isOpenRemotely(elsewhere)).toBe(wanted === 'open')
 })
 
-test('the end of one run is its own', () => {
+test('remoteEnd with a run ID considers only that run', () => {
   const elsewhere = known(
     { runs: [run(9, 'running'), run(5, 'completed')] },
     { task: task({ ...every, nextAt: 12 }) },
@@ -50,7 +50,7 @@ test('the end of one run is its own', () => {
   expect(remoteEnd('t@7', elsewhere)).toBeUndefined()
 })
 
-test('runs are told once, newest first, with their ends', () => {
+test('merged runs are unique and newest first, and finished states win', () => {
   const elsewhere = known({ runs: [run(9, 'running'), run(5, 'completed')] }, { runs: [run(9, 'failed')] })
   expect(runsElsewhere(elsewhere)?.map(({ id, state }) => `${id} ${state}`)).toEqual([
     't@9 failed',

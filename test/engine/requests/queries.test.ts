@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { createNode } from '../../../src/index.ts'
 
-/** Lists over a real store: what LevelDB gives in one read depends on the size of the values. */
+/** These tests use LevelDB, because the number of entries per read depends on the value sizes. */
 
 let dataDir: string
 
@@ -19,16 +19,16 @@ async function idsOf(tasks: AsyncIterable<{ readonly id: string }>): Promise<str
   return ids.sort()
 }
 
-test('large tasks on disk are all listed, and no answer is too large for its message', async () => {
+test('large tasks on disk are all listed, in pages of bounded size', async () => {
   const ids = Array.from({ length: 120 }, (_, i) => `large-${String(i).padStart(3, '0')}`)
   const large = (id: string) => ({ id, name: 'later', after: '2h' as const, payload: 'x'.repeat(250_000) })
   const first = await createNode({ dataDir })
   for (let at = 0; at < ids.length; at += 50) await first.schedule(ids.slice(at, at + 50).map(large))
   await first.close()
-  // Now none is in memory.
+  // After the restart, no task is in memory.
   await using node = await createNode({ dataDir, http: '127.0.0.1:0' })
   expect(await idsOf(node.tasks({ name: 'later' }))).toEqual(ids)
-  // Asked for all at once they would be 30 MB: the page is short, and says where it goes on.
+  // All tasks together are 30 MB, so the page must end early with a cursor.
   const { url, token } = node.http!
   const answer = await fetch(`${url}/v1/tasks?limit=1000`, { headers: { authorization: `Bearer ${token}` } })
   const { tasks, after } = (await answer.json()) as { tasks: object[]; after: string | null }
@@ -36,7 +36,7 @@ test('large tasks on disk are all listed, and no answer is too large for its mes
   expect(after).not.toBeNull()
 })
 
-test('a list goes on behind those that were cancelled and are still in the index', async () => {
+test('listing continues past cancelled tasks that are still in the index', async () => {
   const ids = Array.from({ length: 3000 }, (_, i) => `t-${String(i).padStart(4, '0')}`)
   const first = await createNode({ dataDir })
   await first.schedule(ids.map(id => ({ id, name: 'later', after: '2h' as const })))
@@ -46,7 +46,7 @@ test('a list goes on behind those that were cancelled and are still in the index
   expect(await idsOf(node.tasks())).toEqual(ids.slice(1500))
 })
 
-test('dead tasks come in pages, too', async () => {
+test('dead tasks are listed across pages', async () => {
   const ids = Array.from({ length: 620 }, (_, i) => `dead-${String(i).padStart(3, '0')}`)
   await using node = await createNode({
     dataDir,

@@ -1,4 +1,4 @@
-/** Who waits for a result waits from the question on, also while what is there is read. */
+/** A result waiter is registered before its task is read from storage. */
 
 import { expect, test } from 'vitest'
 import { Events } from '../../../src/engine/events/events.ts'
@@ -50,7 +50,7 @@ function asker(): { answered: unknown[]; refused: unknown[]; answer: () => void;
   }
 }
 
-test('it is given up while the task is read: nobody waits then', async () => {
+test('a result call abandoned during the read leaves no waiter', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
   void calls.answer(who, 1, { method: 'result', id: 't' }, NO_ROUND)
@@ -60,7 +60,7 @@ test('it is given up while the task is read: nobody waits then', async () => {
   expect(who.refused).toEqual([])
 })
 
-test('another node begins to act while the task is read: whoever waits is told', async () => {
+test('a result call is rejected once if the range moves during the read', async () => {
   const { calls, read } = slowCalls()
   const who = asker()
   void calls.answer(who, 1, { method: 'result', id: 't' }, NO_ROUND)

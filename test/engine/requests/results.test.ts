@@ -3,7 +3,7 @@ import { ResultWaiters } from '../../../src/engine/requests/results.ts'
 
 const [anna, bert] = [{}, {}]
 
-test('who waits for an id is told once, in the order in which they came', () => {
+test('the waiters of a task are returned once, in FIFO order', () => {
   const resultWaiters = new ResultWaiters(10)
   resultWaiters.add('a', { owner: anna, call: 1 })
   resultWaiters.add('b', { owner: anna, call: 2 })
@@ -16,7 +16,7 @@ test('who waits for an id is told once, in the order in which they came', () => 
   expect(resultWaiters.size).toBe(1)
 })
 
-test('a call is given up alone, an owner with all its calls', () => {
+test('waiters can be removed by call or by owner', () => {
   const resultWaiters = new ResultWaiters(10)
   for (const call of [1, 2, 3]) resultWaiters.add('a', { owner: anna, call })
   resultWaiters.add('a', { owner: bert, call: 2 })
@@ -30,7 +30,7 @@ test('a call is given up alone, an owner with all its calls', () => {
   expect(resultWaiters.size).toBe(0)
 })
 
-test('no more than are allowed', () => {
+test('adding a waiter beyond the limit throws', () => {
   const resultWaiters = new ResultWaiters(1)
   resultWaiters.add('a', { owner: anna, call: 1 })
   expect(() => resultWaiters.add('b', { owner: anna, call: 2 })).toThrow(/1 calls are already waiting/)
@@ -38,8 +38,8 @@ test('no more than are allowed', () => {
   resultWaiters.add('b', { owner: anna, call: 2 })
 })
 
-// One after the other through a list of all it took minutes, and the engine did nothing else.
-test('a hundred thousand who wait for the same task are given up within seconds', () => {
+// A linear search per removal would block the engine for minutes.
+test('100,000 waiters of one task are removed within seconds', () => {
   const resultWaiters = new ResultWaiters(100_000)
   for (let call = 0; call < 100_000; call++) resultWaiters.add('a', { owner: anna, call })
   for (let call = 0; call < 100_000; call++) resultWaiters.remove(anna, call)
@@ -47,7 +47,7 @@ test('a hundred thousand who wait for the same task are given up within seconds'
   expect(resultWaiters.take('a')).toEqual([])
 })
 
-test('a call that waits again waits once', () => {
+test('adding the same call again replaces its waiter', () => {
   const resultWaiters = new ResultWaiters(10)
   resultWaiters.add('a', { owner: anna, call: 1 })
   resultWaiters.add('b', { owner: anna, call: 1 })

@@ -1,4 +1,6 @@
-/** What one round has of a range is carried out up to one change, and refused from that on. */
+/**
+ * Once a change is rejected, later calls for that range in the same round are rejected too. This preserves their order.
+ */
 
 import { expect, test } from 'vitest'
 import { RefusalEpochs } from '../../../src/engine/requests/call-order.ts'
@@ -6,7 +8,7 @@ import { CarillonError } from '../../../src/errors.ts'
 
 const NOT_OWNER = new CarillonError('NOT_OWNER', 'another node acts')
 
-test('from a refusal on, all changes and questions of the range are refused up to its round', () => {
+test('a rejected change blocks its range for that round and earlier rounds', () => {
   const refusalEpochs = new RefusalEpochs()
   expect(refusalEpochs.at(3).change(7, undefined)).toBeUndefined()
   expect(refusalEpochs.at(3).change(7, NOT_OWNER)).toBe(NOT_OWNER)
@@ -18,7 +20,7 @@ test('from a refusal on, all changes and questions of the range are refused up t
   expect(refusalEpochs.at(0).change(8, undefined)).toBeUndefined()
 })
 
-test('neither an earlier refusal nor one for the sake of order raises it', () => {
+test('rejections in earlier rounds do not change which rounds are blocked', () => {
   const refusalEpochs = new RefusalEpochs()
   refusalEpochs.at(5).change(7, NOT_OWNER)
   refusalEpochs.at(2).change(7, NOT_OWNER)
@@ -27,7 +29,7 @@ test('neither an earlier refusal nor one for the sake of order raises it', () =>
   expect(refusalEpochs.at(5).change(7, undefined)?.code).toBe('NOT_OWNER')
 })
 
-test('a question that is refused says nothing of changes', () => {
+test('a rejected query does not block changes', () => {
   const refusalEpochs = new RefusalEpochs()
   expect(refusalEpochs.at(1).question(7, NOT_OWNER)).toBe(NOT_OWNER)
   expect(refusalEpochs.at(1).change(7, undefined)).toBeUndefined()

@@ -22,7 +22,7 @@ function status(
   } as unknown as StatusView
 }
 
-test('what is true of the whole mesh is the same at each node, and the rest is its own', () => {
+test('merged status has the same mesh-wide values on every node and keeps local values', () => {
   const all = [
     status('a', { mail: 2, old: 1 }, 0, ['x is not let in']),
     status('b', { mail: 3 }, 7),
@@ -50,7 +50,7 @@ test('what is true of the whole mesh is the same at each node, and the rest is i
   }
 })
 
-test('a node that is alone, or of another mesh, tells of itself', () => {
+test('the status of a standalone node is returned unchanged', () => {
   const alone = { ...status('a', { mail: 1 }), mesh: null }
   expect(mergedStatus(alone, [])).toBe(alone)
 })

@@ -1,4 +1,4 @@
-/** The backlog against a list in the order of arrival. */
+/** Tests the backlog of due tasks that wait for room in a run queue. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -15,7 +15,7 @@ function rename(of: LiveRecord, name: string): void {
   ;(of as unknown as { definition: { name: string; queue: string } }).definition = { name, queue: name }
 }
 
-/** What the dispatcher was told to wait for, by handler. */
+/** The number of held tasks reported to the dispatcher, by handler. */
 const told = new Map<string, number>()
 
 function backlogOf(heldMax: number): Backlog {
@@ -25,7 +25,7 @@ function backlogOf(heldMax: number): Backlog {
 }
 
 describe('a backlog', () => {
-  test('lets each handler hold as many as it leaves free for the others; the rest is leaving', () => {
+  test('lets a handler hold as many tasks as it leaves room for, and marks the rest for eviction', () => {
     const backlog = backlogOf(HELD_MAX)
     const records = Array.from({ length: 10 }, (_, i) => record(`a${i}`, 'a'))
     for (const each of records) backlog.add(each)
@@ -39,7 +39,7 @@ describe('a backlog', () => {
     expect(backlog.size).toBe(11)
   })
 
-  test('takes out in the order of arrival, as many as there is room for, of each handler', () => {
+  test('releases tasks in FIFO order, up to the capacity of each handler', () => {
     const backlog = backlogOf(100)
     for (const id of ['a1', 'b1', 'a2', 'b2', 'a3']) backlog.add(record(id, id[0] as string))
     const taken: string[] = []
@@ -55,7 +55,7 @@ describe('a backlog', () => {
     expect(backlog.size).toBe(3)
   })
 
-  test('one that comes back while it is taken waits behind the others, and is not taken twice', () => {
+  test('does not release a task twice if it is added again during take', () => {
     const backlog = backlogOf(100)
     backlog.add(record('a1', 'a'))
     backlog.add(record('a2', 'a'))
@@ -71,7 +71,7 @@ describe('a backlog', () => {
     expect(backlog.size).toBe(2)
   })
 
-  test('a task that was replaced waits for its new handler, and only there', () => {
+  test('moves a replaced task to its new handler', () => {
     const backlog = backlogOf(100)
     const moved = record('x', 'a')
     backlog.add(moved)
@@ -89,7 +89,7 @@ describe('a backlog', () => {
     expect(backlog.size).toBe(0)
   })
 
-  test('wants back what was passed over once there is room and nothing of its handler waits', () => {
+  test('requests evicted tasks once their handler has capacity and no backlog', () => {
     const backlog = backlogOf(2)
     const [held, leaving] = [record('a1', 'a'), record('a2', 'a')]
     backlog.add(held)
@@ -109,7 +109,7 @@ describe('a backlog', () => {
     expect(backlog.hasPassedOver).toBe(false)
   })
 
-  test('keeps no more and no fewer than a set would, whatever is done', () => {
+  test('matches a reference set for any sequence of operations', () => {
     const ids = fc.integer({ min: 0, max: 11 })
     const step = fc.oneof(
       fc.record({ what: fc.constantFrom('add', 'remove', 'left'), id: ids }),

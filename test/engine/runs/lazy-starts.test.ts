@@ -1,4 +1,4 @@
-/** Which attempts the journal hears of before they end. */
+/** Tests which attempt starts are journaled before the attempt finishes. */
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -23,7 +23,7 @@ class Bench {
     this.starts.ended(run)
   }
 
-  /** So many attempts, one after the other, that take so long. */
+  /** Runs `count` sequential attempts of `ms` each. */
   async run(count: number, ms: number): Promise<void> {
     for (let i = 0; i < count; i++) {
       const run = this.start(0)
@@ -33,7 +33,7 @@ class Bench {
   }
 }
 
-test('one that ends soon is never written, one that does not is, at its own age', async () => {
+test('a start is journaled only if the attempt outlasts the delay', async () => {
   const bench = new Bench()
   const first = bench.start(1)
   await bench.clock.advanceBy(3)
@@ -44,7 +44,7 @@ test('one that ends soon is never written, one that does not is, at its own age'
   expect(bench.written).toEqual(['2 after 5'])
 })
 
-test('when all take longer, only what takes longer than they do is written, and 100 ms at the most', async () => {
+test('the delay adapts to typical run durations, up to 100 ms', async () => {
   const bench = new Bench()
   await bench.run(100, 10)
   bench.written.length = 0
@@ -60,7 +60,7 @@ test('when all take longer, only what takes longer than they do is written, and 
   expect(bench.written).toEqual(['2 after 100'])
 })
 
-test('long ones do not make the others wait', async () => {
+test('very long attempts do not increase the delay', async () => {
   const bench = new Bench()
   await bench.run(20, 500)
   bench.written.length = 0
@@ -69,7 +69,7 @@ test('long ones do not make the others wait', async () => {
   expect(bench.written).toEqual(['1 after 5'])
 })
 
-test('one that comes back untouched, again and again, holds up nobody behind it', async () => {
+test('a repeatedly requeued run does not delay the journaling of others', async () => {
   const bench = new Bench()
   const bouncing = bench.start(1)
   bench.start(2)

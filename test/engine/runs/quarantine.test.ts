@@ -1,4 +1,4 @@
-/** Runs under which a process has died begin one after the other, so that the next death tells which of them it was. */
+/** Runs that were active during a crash restart one at a time, so that another crash identifies the cause. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -13,11 +13,11 @@ import {
 import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
 
-describe('trials', () => {
+describe('Quarantine', () => {
   let clock: VirtualClock
   let quarantine: Quarantine
   let told: string[]
-  /** How long it takes until others know what was written. */
+  /** The simulated commit latency. */
   const KEPT_MS = 2
 
   beforeEach(() => {
@@ -40,7 +40,7 @@ describe('trials', () => {
     return of.record.id
   }
 
-  /** Handed out; and again, when it has waited, if there is a worker then. */
+  /** Submits a run as the dispatcher does. A run that had to wait is submitted again if `isServed` returns true. */
   function enter(of: LiveRun, ms = 1000, isServed = (): boolean => true): LiveRun {
     let isLater = false
     quarantine.enter(of, ms, go => {
@@ -51,7 +51,7 @@ describe('trials', () => {
     return of
   }
 
-  test('let the next one begin once it is known elsewhere how the one before ended', async () => {
+  test('starts the next run after the previous outcome is committed', async () => {
     const [a] = ['a', 'b'].map(name => enter(run(name)))
     await clock.advanceBy(100)
     expect(told).toEqual(['a begins'])
@@ -62,9 +62,9 @@ describe('trials', () => {
     expect(told).toEqual(['a begins', 'b begins'])
   })
 
-  test('end for one that runs on, and it is like any other then', async () => {
+  test('clears a run that survives its quarantine period', async () => {
     const [a] = ['a', 'b'].map(name => enter(run(name)))
-    // Its thread is busy for longer than it is kept apart.
+    // The handler starts late, and the period counts only from its start.
     await clock.advanceBy(2000)
     quarantine.entered(a as LiveRun)
     await clock.advanceBy(999)
@@ -73,13 +73,13 @@ describe('trials', () => {
     expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
-  test('wait three seconds at most for a worker that enters no handler', async () => {
+  test('waits at most three seconds for a handler to start', async () => {
     for (const name of ['a', 'b']) enter(run(name))
     await clock.advanceBy(3000 + 1000 + KEPT_MS * 3 + 1)
     expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
-  test('wait for none whose worker has no room: one of another handler begins', async () => {
+  test('skips a run whose worker has no capacity', async () => {
     const a = enter(run('a'))
     enter(run('b', 'busy'), 1000, () => false)
     for (const name of ['c', 'd']) enter(run(name))
@@ -88,7 +88,7 @@ describe('trials', () => {
     expect(told).toEqual(['a begins', 'c begins'])
   })
 
-  test('pass over who was taken back, or ended, while it waited', async () => {
+  test('skips runs that were withdrawn or finished while waiting', async () => {
     const [a, b, c] = ['a', 'b', 'c'].map(name => enter(run(name))) as [LiveRun, LiveRun, LiveRun]
     b.handle = 0
     ;(c as { state: string }).state = 'cancelled'
@@ -98,13 +98,13 @@ describe('trials', () => {
     expect(told).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
   })
 
-  test('of very many begin within about a minute', async () => {
+  test('starts 3,000 runs within 80 seconds', async () => {
     for (let i = 0; i < 3000; i++) enter(run(`${i}`), 20_000)
     await clock.advanceBy(80_000)
     expect(told.filter(each => each.endsWith('begins'))).toHaveLength(3000)
   })
 
-  test('begin no more once the node closes', async () => {
+  test('starts no more runs after pause', async () => {
     for (const name of ['a', 'b']) enter(run(name))
     quarantine.pause()
     enter(run('c'))
@@ -119,11 +119,11 @@ test.each([
   [20_000, 30_250],
   [20_001, 3000],
   [-5, 250],
-])('a run that had run for %i ms when its process died is apart for %i ms', (ranMs, ms) => {
+])('a run that crashed after %i ms is quarantined for %i ms', (ranMs, ms) => {
   expect(quarantineMs(ranMs)).toBe(ms)
 })
 
-test('what became of a lost attempt is read from its error, and from no other', () => {
+test('only an AttemptLost error marks an attempt as lost', () => {
   const run = (body: string, fence = 0): LiveRun =>
     ({ isFenced: false, fence, body: Buffer.from(body) }) as unknown as LiveRun
   const lost = '{"name":"AttemptLost","message":"","code":"ATTEMPT_LOST"}'
@@ -132,7 +132,7 @@ test('what became of a lost attempt is read from its error, and from no other', 
     false,
     true,
   ])
-  // Given back, it was not lost.
+  // A run that is only marked for quarantine has not been lost in it.
   const alone = run(lost)
   mark(alone, true)
   expect([wasLost(alone), wasLostAlone(alone)]).toEqual([true, false])

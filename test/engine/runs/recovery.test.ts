@@ -1,4 +1,4 @@
-/** A run that waits at a gate while another node changes it. */
+/** Another node changes a run while it waits at the crash recovery gate. */
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -7,9 +7,9 @@ import { type LiveRecord, LiveRun } from '../../../src/engine/runs/live-run.ts'
 import { Recovery, type RecoveryParts } from '../../../src/engine/runs/recovery.ts'
 import { definitionOf, recordOf } from '../../support/tasks.ts'
 
-// Two sides of a cut have made one task. One has failed at its first attempt, and tries again later. The other has the run wait at the
-// gate, as a process has died. At the heal it gets the failure, and the gate refuses what is no longer queued.
-test('the task of a run that a gate refused is taken up anew, after what the gate itself writes', async () => {
+// Both sides of a partition created the task. One side failed an attempt, while the other holds the run at the gate
+// after a crash. The merge makes the run `retrying`, so the gate rejects it.
+test('the task of a rejected run is rescheduled after the gate has finished', async () => {
   const clock = new VirtualClock()
   const told: string[] = []
   const recovery = new Recovery({

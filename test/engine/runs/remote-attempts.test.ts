@@ -1,4 +1,4 @@
-/** A handler at this node hears what comes for its run, while another node acts for the task. */
+/** A local handler keeps receiving step updates after another node has become the owner of its task. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
@@ -12,7 +12,7 @@ let clock: VirtualClock
 let news: RemoteStepUpdates
 let run: LiveRun
 let owned: boolean
-/** What the owner has; undefined: it does not answer. */
+/** The owner's step entries, or undefined if the owner does not respond. */
 let far: StepEntry[] | undefined
 let asked: number[]
 let told: string[][]
@@ -44,14 +44,14 @@ function came(key: string): StepEntry {
   return { ...STEP_ENTRY, kind: 'child', key, state: 'done', order: 1, at: 5 }
 }
 
-test('once each, for as long as the run is here and the task is not', async () => {
+test('step updates are polled while the run is local and the owner is remote', async () => {
   news.released()
   await clock.advanceBy(3100)
   expect([asked, told]).toEqual([[0, 0, 0], []])
   far = [came('all/1')]
   await clock.advanceBy(3000)
   expect([asked, told]).toEqual([[0, 0, 0, 0, 1, 1], [['all/1']]])
-  // This node still keeps the task, and a change of the owner has brought the next.
+  // This node is still a replica, so the next update arrives through replication.
   run.steps?.take(came('all/2'))
   await clock.advanceBy(1000)
   expect(told).toEqual([['all/1'], ['all/1', 'all/2']])
@@ -60,7 +60,7 @@ test('once each, for as long as the run is here and the task is not', async () =
   expect([asked.length, clock.pending]).toEqual([7, 0])
 })
 
-test('also if the owner answers only later', async () => {
+test('polling continues after the owner fails to respond', async () => {
   far = undefined
   news.released()
   await clock.advanceBy(2100)
@@ -69,7 +69,7 @@ test('also if the owner answers only later', async () => {
   expect(told).toEqual([['all/1']])
 })
 
-test('not a run that has ended before the answer, nor one without steps until it has some', async () => {
+test('finished runs get no updates, and runs without steps are not polled', async () => {
   const { steps } = run
   far = [came('all/1')]
   whileAsked = () => Object.assign(run, { place: 'idle' })

@@ -1,4 +1,4 @@
-/** What a copy of a record says of its runs, and what comes of those that it no longer has. */
+/** Tests what happens to active runs when a record is copied or its range changes owner. */
 
 import { expect, test } from 'vitest'
 import { type LiveRecord, LiveRun } from '../../../src/engine/runs/live-run.ts'
@@ -6,7 +6,7 @@ import type { Ownership } from '../../../src/engine/runs/ownership.ts'
 import { Takeover, type TakeoverParts } from '../../../src/engine/runs/takeover.ts'
 import { definitionOf, recordOf } from '../../support/tasks.ts'
 
-test('a run that its record has forgotten is taken back, told of, and nothing more is written of it', () => {
+test('a run that a merge removes is withdrawn, reported and not restarted', () => {
   const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
   const [here, elsewhere] = [2000, 3000].map(instant => {
     const run = new LiveRun(record, instant, true)
@@ -36,17 +36,16 @@ test('a run that its record has forgotten is taken back, told of, and nothing mo
     ['elsewhere', 3000],
     ['forgotten', record.id, 3000],
   ])
-  // Who owns would start again what a node was at that has gone.
+  // The owner would normally restart the runs of a node that is gone.
   mayRun = false
   takeover.restartLost()
   expect([told.length, takeover.watched, here.state]).toEqual([4, 0, 'unknown'])
 })
 
-// Trace 73. A is replaced while a run goes on there. B owns, and starts the next attempt, which the journal does
-// not have yet. A's new store copies the record: two attempts, and the latest word is A's. What B writes as it
-// ceases is of the same attempt, and of two such words that of the greater start stays. If that is A's, whose start
-// is over, the new store begins the run again, beside B. (rule 8)
-test('before a record is copied the attempts that run here are written, so that the copy names who is at them', () => {
+// Node A is replaced during a run, and owner B starts the next attempt without journaling it yet. A copy of the record
+// would attribute that attempt to A's dead incarnation. A's new store could then start the run again while B still
+// executes it.
+test('local attempts are journaled before their record is copied', () => {
   const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
   const begun = (instant: number, place: LiveRun['place']): LiveRun =>
     Object.assign(new LiveRun(record, instant, true), { state: 'running', attempt: 2, actor: 1, n: 1, place })
@@ -61,13 +60,13 @@ test('before a record is copied the attempts that run here are written, so that 
   } as unknown as TakeoverParts)
   takeover.beforeCopy(record.range, record.id)
   expect(written).toEqual([here])
-  // Who ceased to act has written them as it did.
+  // A former owner has already journaled its attempts when it released the range.
   owns = false
   takeover.beforeCopy(record.range, record.id)
   expect(written).toEqual([here])
 })
 
-test('a run whose start is written, and whose handler is not entered when the range is released, is given back', () => {
+test('a claimed but unstarted run is requeued when its range is released', () => {
   const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
   // The second was claimed by another node while it waited here.
   for (const actor of [1, 2]) {
@@ -86,6 +85,6 @@ test('a run whose start is written, and whose handler is not entered when the ra
     },
   } as unknown as TakeoverParts)
   takeover.release(record.range)
-  // Else the next owner would hold the attempt for lost, and set the task aside.
+  // Otherwise the next owner would count the attempt as lost and could fail the run as poison.
   expect(written).toEqual([['queued', 0, 1]])
 })

@@ -24,7 +24,7 @@ function read(): PromiseWithResolvers<string> {
   return reading
 }
 
-test('a caller waits for as long as it may, whether the database went away before or after it asked', async () => {
+test('a read has the same deadline whether the outage began before or after it', async () => {
   read()
   await clock.advanceBy(3000)
   reads.storeWaits(AWAY)
@@ -40,7 +40,7 @@ test('a caller waits for as long as it may, whether the database went away befor
   expect(clock.pending).toBe(0)
 })
 
-test('says what is away, and that nothing was done', async () => {
+test('the timeout error names the database and says that retrying is safe', async () => {
   reads.storeWaits(AWAY)
   const refused = expect(reads.patiently(() => new Promise(() => undefined))).rejects.toMatchObject({
     message: expect.stringMatching(
@@ -52,7 +52,7 @@ test('says what is away, and that nothing was done', async () => {
   await refused
 })
 
-test('what is read in time is answered, and leaves no timer behind', async () => {
+test('a read that finishes in time settles and leaves no timer', async () => {
   reads.storeWaits(AWAY)
   const [first, second] = [read(), read()]
   await clock.advanceBy(4000)
@@ -64,7 +64,7 @@ test('what is read in time is answered, and leaves no timer behind', async () =>
   expect(clock.pending).toBe(0)
 })
 
-test('a database that comes back for moments only does not make a caller wait for ever', async () => {
+test('a read times out while the database is flapping', async () => {
   read()
   for (let i = 0; i < 10; i++) {
     reads.storeWaits(AWAY)
@@ -75,7 +75,7 @@ test('a database that comes back for moments only does not make a caller wait fo
   expect(told.map(([, what]) => what)).toEqual(['STORE_UNREACHABLE'])
 })
 
-test('one that is back is read to the end, however long that takes', async () => {
+test('a slow read has no deadline once the database is back', async () => {
   const reading = read()
   reads.storeWaits(AWAY)
   await clock.advanceBy(1000)
@@ -86,7 +86,7 @@ test('one that is back is read to the end, however long that takes', async () =>
   expect(told).toEqual([[21_010, 'found']].map(([, what]) => [expect.any(Number), what]))
 })
 
-test('a call that was told is never read for, and others are once the database is back', async () => {
+test('a timed-out read is never started, and later reads start after recovery', async () => {
   let begun = 0
   const count = async (): Promise<number> => ++begun
   reads.storeWaits(AWAY)
@@ -98,7 +98,7 @@ test('a call that was told is never read for, and others are once the database i
   expect([await answered, begun]).toEqual([1, 1])
 })
 
-test('on a full disk a caller waits on', async () => {
+test('a full disk does not make reads time out', async () => {
   reads.storeWaits(FULL)
   read()
   await clock.advanceBy(60_000)

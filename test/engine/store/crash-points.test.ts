@@ -1,4 +1,4 @@
-/** Scripts of a store's whole life, cut off at each of their writes (crash-points.ts). */
+/** Runs store scripts with a crash at each of their writes (crash-points.ts). */
 
 import { describe, expect, test } from 'vitest'
 import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
@@ -7,7 +7,7 @@ import { Judge } from './judge.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
 import { CALLER, definition, OPTIONS } from './test-bed.ts'
 
-describe('a store that dies at any of its writes', () => {
+describe('a store that crashes at any write', () => {
   for (const [name, turns] of Object.entries(SCRIPTS)) {
     test(name, async () => {
       const points = await atEveryWrite(
@@ -18,7 +18,7 @@ describe('a store that dies at any of its writes', () => {
           try {
             await bed.open()
             await judge.restarted()
-            // It goes on, and dies once more.
+            // Continue after recovery, then crash again.
             await carryOut(bed, judge, [['+g', 'flush']])
             await judge.check()
             await carryOut(bed, judge, [['=g +h', 'sync']])
@@ -37,18 +37,17 @@ describe('a store that dies at any of its writes', () => {
     })
   }
 
-  test('compaction leaves no blob and no context behind that a start would still need or find again', async () => {
+  test('has an empty journal and a consistent index after recovery and flush', async () => {
     await atEveryWrite(
       {},
       bed => new Judge(bed, IDS),
-      (bed, judge) =>
-        carryOut(bed, judge, SCRIPTS['a spill to the index, and changes while it is under way'] ?? []),
+      (bed, judge) => carryOut(bed, judge, SCRIPTS['changes during an index flush'] ?? []),
       async ({ bed, where }, judge) => {
         await bed.open()
         await judge.restarted()
         await bed.settle()
         const live = (await bed.dump('t')).length
-        // All was spilled: the journal is empty, and each task that has an instant has one due key.
+        // After the flush, the journal is empty and each task with a due time has one due key.
         expect(await bed.dump('j'), where).toEqual([])
         const due = [...(await bed.run(bed.tasks.page(undefined, 100))).records].filter(
           each => each.dueAt !== NEVER,
@@ -61,10 +60,10 @@ describe('a store that dies at any of its writes', () => {
   })
 })
 
-describe('a store whose segment is larger than a chunk of a spill', () => {
+describe('a store whose segment needs several flush chunks', () => {
   const COUNT = 1100
 
-  test('has all or none of one commit, wherever it dies, and a due key for each', async () => {
+  test('recovers a commit atomically after any crash, with a due key per task', async () => {
     const outcomes = new Set<number>()
     await atEveryWrite(
       { journal: { ...OPTIONS.journal, segmentChangesMax: COUNT } },
@@ -101,10 +100,10 @@ describe('a store whose segment is larger than a chunk of a spill', () => {
   })
 })
 
-describe('a store that keeps few ended runs', () => {
+describe('a store with a small limit on recent results', () => {
   const history = { ...OPTIONS.history, completedMax: 3, deadMax: 2 }
 
-  test('retention: has never more of them than it may, nor any of them on the disk that nobody remembers', async () => {
+  test('retains only the newest results after any crash, in memory and on disk', async () => {
     await atEveryWrite(
       { history },
       () => ({ acked: 0 }),
@@ -134,7 +133,7 @@ describe('a store that keeps few ended runs', () => {
             const [ended] = await bed.run(bed.tasks.endedRuns(`t${n}`, undefined, 10))
             if (ended !== undefined) kept.push(ended.run.endedAt - 1e6)
           }
-          // The newest three of a first part of what ended, and of all that was acknowledged.
+          // Expect the last three runs of a prefix that includes every acknowledged run.
           const last = kept.at(-1) ?? -1
           expect(kept, `${where} ${round}`).toEqual([last - 2, last - 1, last].filter(n => n >= 0))
           expect(last, `${where} ${round}`).toBeGreaterThanOrEqual(acked - 1)

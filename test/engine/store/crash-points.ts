@@ -1,7 +1,4 @@
-/**
- * Every instant at which a store can die: a script is carried out once to count its writes, then once for each of
- * them and each way to die there.
- */
+/** Exhaustive crash testing. A script runs once to count its writes, then once per write and crash mode. */
 
 import { SimulatedNode } from '../../../sim/node.ts'
 import type { CrashOptions } from '../../../sim/simulated-store.ts'
@@ -10,7 +7,7 @@ import { Crashed, StoreBed } from './test-bed.ts'
 
 interface Way {
   readonly name: string
-  /** Before the write is begun, or while it is under way. */
+  /** Whether the crash happens during the write instead of before it. */
   readonly underWay: boolean
   readonly options: CrashOptions
 }
@@ -25,13 +22,13 @@ const WAYS: readonly Way[] = [
 
 export interface CrashPoint {
   readonly bed: StoreBed
-  /** For messages: how it died, and at which write. */
+  /** The crash mode and write number, for failure messages. */
   readonly where: string
 }
 
 /**
- * Runs `script` on a new bed up to each of its writes, and hands the dead bed to `verdict`. Returns how many points
- * there were.
+ * Runs `script` on a new fixture for each crash point and passes the crashed fixture to `verdict`. Returns the number
+ * of crash points.
  */
 export async function atEveryWrite<T>(
   options: Partial<TaskStoreOptions>,

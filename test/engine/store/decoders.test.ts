@@ -1,6 +1,6 @@
 /**
- * Decoders of what lies on the disk, given bytes that nobody wrote: random ones, and valid ones that were changed, with
- * their checksum put right so that the change gets past it. They throw what they say, at once, and nothing else.
+ * Fuzzes the storage decoders with random and mutated bytes. Checksums are recomputed so that mutations reach the
+ * parser. Decoders must fail quickly and only with their declared errors.
  */
 
 import fc from 'fast-check'
@@ -98,7 +98,7 @@ const record: fc.Arbitrary<TaskRecord> = fc
       firstLife,
       definition('some-id', { recurring, payload, at }),
     )
-    // The times of a one-shot that was never reached are not written: they follow from its definition.
+    // A one-shot task that has not fired stores no times, because they follow from its definition.
     if (!recurring && rest.fired === 0) rest.next = at
     const [rev, hlc, actor] = versions
     Object.assign(made, rest, { closed: rest.lastAt, rev, hlc, actor })
@@ -108,14 +108,14 @@ const record: fc.Arbitrary<TaskRecord> = fc
 
 const PUT_RIGHT = { snapshot: 5, ended: 5, sealed: 4 } as const
 
-/** The checksum stands right before what it is of, but in a blob. */
+/** Recomputes the checksum of the bytes after `from` and writes it at `at`. */
 function putRight(bytes: Uint8Array, from: number, at = from - 4): Uint8Array {
   if (bytes.length >= from)
     new DataView(bytes.buffer, bytes.byteOffset).setUint32(at, crc32(bytes.subarray(from)), true)
   return bytes
 }
 
-/** Changes to some bytes of a valid value: each overwrites, removes or doubles a batch. */
+/** Mutations that overwrite, remove or duplicate a span of bytes. */
 const edits = fc.array(
   fc.record({
     at: fc.nat(),
@@ -141,7 +141,7 @@ function edited(valid: Uint8Array, changes: Edits): Uint8Array {
   return Uint8Array.from(bytes)
 }
 
-/** True if it decoded. Any error but the declared ones is thrown on. */
+/** Returns whether decoding succeeded. Rethrows undeclared errors. */
 function tried(decode: () => unknown): boolean {
   try {
     decode()
@@ -157,7 +157,7 @@ function tried(decode: () => unknown): boolean {
   }
 }
 
-/** Each of many inputs is decoded or refused; how many of each. Slow or greedy ones would show in the time limit. */
+/** Fuzzes a decoder and counts accepted and rejected inputs. The test timeout catches slow decoding. */
 function fuzz(
   decode: (bytes: Uint8Array) => unknown,
   valid: fc.Arbitrary<Uint8Array>,
@@ -183,10 +183,10 @@ function fuzz(
   return counts
 }
 
-describe('what the store decodes', () => {
+describe('storage decoders', () => {
   const out = new ByteWriter()
 
-  test('a record comes back as it was, with everything that is kept of it', () => {
+  test('a record round-trips with all stored fields', () => {
     fc.assert(
       fc.property(record, made => {
         const again = decodeSnapshot(encodeSnapshot(out, made), 1, make)
@@ -204,7 +204,7 @@ describe('what the store decodes', () => {
     )
   })
 
-  test('an ended run comes back as it was', () => {
+  test('a finished run round-trips', () => {
     fc.assert(
       fc.property(run, instant, fc.boolean(), fc.boolean(), (each, life, firstLife, recurring) => {
         const ended = { taskId: 'a', name: 'mail', range: 1, life, firstLife, recurring, run: each }
@@ -221,7 +221,7 @@ describe('what the store decodes', () => {
     )
   })
 
-  test('an ended run with any bit flipped is refused', () => {
+  test('a finished run with any bit flipped is rejected', () => {
     const ended = { taskId: 'a', name: 'mail', range: 1, life: 1, firstLife: true, recurring: false }
     const bytes = encodeEnded(out, {
       ...ended,
@@ -234,7 +234,7 @@ describe('what the store decodes', () => {
     }
   })
 
-  test('a record of any bytes is read or refused', () => {
+  test('a fuzzed record is decoded or rejected cleanly', () => {
     const valid = record.map(made => encodeSnapshot(out, made))
     const { taken, refused } = fuzz(
       bytes => decodeSnapshot(bytes, 1, make).definition.payload,
@@ -244,7 +244,7 @@ describe('what the store decodes', () => {
     expect(Math.min(taken, refused)).toBeGreaterThan(100)
   })
 
-  test('an ended run of any bytes is read or refused', () => {
+  test('a fuzzed finished run is decoded or rejected cleanly', () => {
     const valid = run.map(each =>
       encodeEnded(out, {
         taskId: 'a',
@@ -264,7 +264,7 @@ describe('what the store decodes', () => {
     expect(Math.min(taken, refused)).toBeGreaterThan(100)
   })
 
-  test('a blob of any bytes is read, down to its changes, or refused', () => {
+  test('a fuzzed journal blob and its changes are decoded or rejected cleanly', () => {
     const actor = { index: 0, store: new Uint8Array(16), boot: 1, startId: new Uint8Array(8) }
     const valid = fc.array(record, { minLength: 1, maxLength: 3 }).map(records => {
       beginBlob(out)
@@ -274,7 +274,7 @@ describe('what the store decodes', () => {
         else
           writeUpdate(
             out,
-            // Nobody writes of times whose definition has yet to come.
+            // A writer never journals times for a definition that it has not received.
             Object.assign(made, { timesVersion: undefined }),
             {
               times: true,
@@ -297,7 +297,7 @@ describe('what the store decodes', () => {
     expect(Math.min(taken, refused)).toBeGreaterThan(100)
   })
 
-  test('a count that the bytes cannot hold costs nothing', () => {
+  test('an impossible element count is rejected without a large allocation', () => {
     const made = new TaskRecord('a', 1, 1, true, definition('a'))
     const bytes = encodeSnapshot(out, made)
     // The count of dots comes after format, sum, flags, life, rev, hlc and actor.
@@ -313,7 +313,7 @@ describe('what the store decodes', () => {
     }
   })
 
-  test('a list of requests of any bytes is read or refused, and a read one answers', () => {
+  test('a fuzzed request log is usable or rejected cleanly', () => {
     const log = new RequestLog(1000)
     log.add(CALLER, 1, 5, 10)
     log.add(CALLER, 6, 6, 11, '{"id":"a"}')
@@ -353,7 +353,7 @@ describe('what the store decodes', () => {
     }
   })
 
-  test('a small value is refused when any bit of it is flipped', () => {
+  test('a sealed JSON value with any bit flipped is rejected', () => {
     const sealed = sealJson({ journalFrom: 123_456 })
     expect(openJson(sealed, 'it', value => value)).toEqual({ journalFrom: 123_456 })
     for (let bit = 0; bit < sealed.length * 8; bit++) {
@@ -381,7 +381,7 @@ describe('the meta record', () => {
     return found
   }
 
-  test('of an unknown format is refused, says which, and is left alone', async () => {
+  test('is rejected and left unchanged if its format is unknown', async () => {
     for (const format of [0, 3, 99, '1', null, undefined]) {
       expect(await started(sealJson({ ...META, format }))).toMatchObject({
         code: 'STORE_FORMAT',
@@ -390,7 +390,7 @@ describe('the meta record', () => {
     }
   })
 
-  test('is read if it is whole, also of format 1, and raises the boot; the ranges are those of the store', async () => {
+  test('is upgraded from format 1, increments its boot count and keeps its range count', async () => {
     expect(await started(encodeMeta(META))).toMatchObject({
       fresh: false,
       meta: { ...META, format: 2, boot: 4 },
@@ -398,7 +398,7 @@ describe('the meta record', () => {
     })
   })
 
-  test('that is not whole is refused', async () => {
+  test('is rejected if a field is invalid', async () => {
     const broken = {
       boot: [0, -1, 1.5, '3', null, 2 ** 60],
       ranges: [0, 65_537, 1e15, '2'],
@@ -415,7 +415,7 @@ describe('the meta record', () => {
     }
   })
 
-  test('of any bytes is read or refused', async () => {
+  test('is decoded or rejected cleanly when fuzzed', async () => {
     const attempt = async (bytes: Uint8Array): Promise<void> => {
       const found = await started(bytes)
       if (found instanceof Error && !isCarillonError(found, 'STORE_CORRUPT'))

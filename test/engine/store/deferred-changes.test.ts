@@ -1,4 +1,4 @@
-/** Changes of ranges for which a node does not act: what becomes of them is what becomes of changes that are applied at once. */
+/** A replica may defer changes of ranges that it does not own. The result must match applying them immediately. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -12,7 +12,7 @@ import { CALLER, StoreBed } from './test-bed.ts'
 
 const MESH = { ranges: 1, replicated: true, requestWindowMs: 1e14 }
 
-/** One writes, two get its changes: one applies them at once, the other when it has to. */
+/** A writer and two replicas. `prompt` applies changes immediately, and `late` defers them. */
 class Trio {
   readonly writer = new StoreBed(MESH, 'writer')
   readonly prompt = new StoreBed(MESH, 'prompt')
@@ -52,7 +52,7 @@ class Trio {
     this.delivered = Math.min(this.changes.length, this.delivered + count)
   }
 
-  /** All stores have what came but the last few changes, and what they had before. */
+  /** Marks the delivered changes as stored on all replicas, except for the last `but`. */
   stable(but: number): void {
     this.known = Math.max(this.known, this.delivered - but)
     for (const { tasks } of [this.prompt, this.late]) {
@@ -62,7 +62,7 @@ class Trio {
     }
   }
 
-  /** What is known in the end, once records are asked for. */
+  /** Reads a store's records, runs and requests, which forces it to apply deferred changes. */
   async show(bed: StoreBed): Promise<object> {
     const { tasks } = bed
     const { heads } = await bed.run(tasks.mesh.pageOf(0, undefined, 1000))
@@ -92,8 +92,8 @@ class Trio {
 const IDS = 12
 const idOf = (i: number): string => `${i % 4 === 3 ? 'named' : '0made'}${i}`
 
-describe('changes that wait for their records', () => {
-  test('come to the same as those that are applied at once, whatever was done', async () => {
+describe('deferred changes', () => {
+  test('give the same state as immediate changes for any sequence of operations', async () => {
     const verbs: readonly Verb[] = [
       'finish',
       'finish',
@@ -128,7 +128,7 @@ describe('changes that wait for their records', () => {
           else if ('but' in each) trio.stable(each.but)
           else {
             const id = idOf(each.i)
-            // An id that a library made is made once.
+            // A generated ID is never reused.
             const mayBeMade = id.startsWith('named') || trio.writer.tasks.peek(id) !== 'absent'
             if (mayBeMade) trio.rooms.carryOut('create', id, false, 0)
             trio.rooms.carryOut(each.verb, id, false, 0)
@@ -146,7 +146,7 @@ describe('changes that wait for their records', () => {
     expect(waited).toBeGreaterThan(100)
   })
 
-  test('make no record of a task that has ended everywhere by then', async () => {
+  test('create no record for a task that has already finished on all replicas', async () => {
     const trio = new Trio()
     await trio.open()
     for (const id of ['0made0', '0made1', '0made2']) trio.rooms.carryOut('create', id, false, 0)
@@ -168,13 +168,12 @@ describe('changes that wait for their records', () => {
     expect(tasks.mesh.hasDeferred(0)).toBe(false)
   })
 
-  // Trace 69. A caller repeats a request across a cut, and both sides make its task. After the heal B stands by,
-  // and has a record of its own making. The creation and the end that A wrote come, all have them, and they pass.
-  // B's record never ends, and would run if B acted. (rule 19)
-  test('end the record that a task has from the other side of a cut', async () => {
+  // A retried request creates the task on both sides of a partition. If a replica skipped the other side's creation and
+  // completion, its own record would stay open and could run again.
+  test('finish a record that the other side of a partition created', async () => {
     const trio = new Trio()
     await trio.open()
-    // The caller repeated its request, and both sides made the task of it.
+    // Both sides created the task from the same retried request.
     const twin = new StoreBed(MESH, 'twin')
     await twin.open()
     save(twin, 0)
@@ -192,10 +191,9 @@ describe('changes that wait for their records', () => {
     expect([...tasks.rangeRecords(0)]).toEqual([])
   })
 
-  // Trace 71. Both sides of a cut make one task, and run its first instant. After the heal B stands by, and has A's
-  // record, with the run ended; what the other side wrote waits. All have all of it, so B forgets the run; then the
-  // other side's start of it is applied, and it is open again. (rule 19)
-  test('leave no run open that has ended on the other side of a cut', async () => {
+  // Both sides of a partition run the first occurrence of a task. If a replica pruned the finished run before applying
+  // the other side's deferred start, that start would reopen the run.
+  test('do not reopen a run that finished on the other side of a partition', async () => {
     const trio = new Trio()
     await trio.open()
     const { writer, late, prompt, rooms } = trio
@@ -226,11 +224,9 @@ describe('changes that wait for their records', () => {
     expect(writer.tasks.recordIn(0, 'named3')?.lastAt).toBe(late.tasks.recordIn(0, 'named3')?.lastAt)
   })
 
-  // Trace 68. A task has ended, and is created again. The replica C has journaled both, and applied the first part
-  // only. All have the end: C drops the record, and journals that. After a restart its journal says: made, ended,
-  // made again, dropped. The task is gone there, and nobody sends it again. (rule 19, what is dropped also names
-  // its life)
-  test('come to the record of a later life, also when that has left memory', async () => {
+  // A task finishes and is recreated, and a replica journals the drop of the first generation last. The drop must name
+  // its generation, or replay would delete the new task.
+  test('apply to a later generation even after it was evicted from memory', async () => {
     const trio = new Trio()
     await trio.open()
     const { rooms, late, prompt } = trio
@@ -252,7 +248,7 @@ describe('changes that wait for their records', () => {
     expect(late.tasks.recordIn(0, 'named3')).toMatchObject({ rev: 2, paused: true })
   })
 
-  test('are told if they can not be read, and the others are applied', async () => {
+  test('are reported if corrupt, and the others are still applied', async () => {
     const trio = new Trio()
     await trio.open()
     for (const id of ['0made0', 'named3', '0made1']) trio.rooms.carryOut('create', id, false, 0)
@@ -264,7 +260,7 @@ describe('changes that wait for their records', () => {
     const { heads } = await trio.late.run(trio.late.tasks.mesh.pageOf(0, undefined, 10))
     expect(heads.map(({ id }) => id)).toEqual(['0made0', '0made1'])
     expect(trio.late.spoiled).toEqual(['0 2'])
-    // Its bytes are still in the journal.
+    // The corrupt change is still in the journal.
     await trio.late.drain()
     trio.late.crash()
     await trio.late.open()
@@ -272,13 +268,13 @@ describe('changes that wait for their records', () => {
     expect([...trio.late.tasks.rangeRecords(0)].map(({ id }) => id)).toEqual(['0made0', '0made1'])
   })
 
-  test('pass though no more than their heads can be read', async () => {
+  test('are skipped for a finished task even if only their headers are readable', async () => {
     const trio = new Trio()
     await trio.open()
     trio.rooms.carryOut('create', '0made0', false, 0)
     const bytes = trio.changes[0]?.bytes as Uint8Array
     const at = Buffer.from(bytes).indexOf('mail')
-    // The name of the handler is longer than all.
+    // Make the length of the handler name exceed the change.
     bytes.set([250, 0x85], at - 1)
     trio.rooms.carryOut('finish', '0made0', false, 0)
     trio.prompt.tasks.mesh.apply = () => ({ record: undefined, ended: [], forgotten: [] })
@@ -287,7 +283,7 @@ describe('changes that wait for their records', () => {
     expect(trio.late.tasks.mesh.hasDeferred(0)).toBe(false)
   })
 
-  test('get their records when they have waited, and those that came later do not go with them', async () => {
+  test('are applied when they reach the age limit, while newer ones stay deferred', async () => {
     const trio = new Trio()
     await trio.open()
     const { clock, tasks } = trio.late
@@ -305,7 +301,7 @@ describe('changes that wait for their records', () => {
     expect([made(), tasks.mesh.hasDeferred(0)]).toEqual([['early'], true])
   })
 
-  test('hold up nobody who asks for records, though more keep coming', async () => {
+  test('do not starve reads while more keep arriving', async () => {
     const trio = new Trio()
     await trio.open()
     const { late, rooms } = trio
@@ -330,7 +326,7 @@ describe('changes that wait for their records', () => {
     expect(loadedAt - from).toBeLessThan(10)
   })
 
-  test('leave no runs of a range that is let go', async () => {
+  test('leave no runs behind when their range is deleted', async () => {
     const trio = new Trio()
     await trio.open()
     for (const verb of ['create', 'finish'] as const) trio.rooms.carryOut(verb, '0made0', false, 0)

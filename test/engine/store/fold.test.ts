@@ -1,6 +1,6 @@
 /**
- * A record and a copy of it stay the same, byte for byte, if the one is changed by transitions (src/model/task/transitions.ts) and the
- * other by the changes that these journal: so a change may be decided on a copy, and applied once it is committed.
+ * Applying journaled changes must produce the same bytes as the transitions that created them
+ * (src/model/task/transitions.ts). This allows a change to be prepared on a copy and applied after its commit.
  */
 
 import fc from 'fast-check'
@@ -44,7 +44,7 @@ class Pair {
   }
 }
 
-/** The record in parts that can be read, with names of actors, and its canonical form. */
+/** Returns the record's fields and canonical form, with actor names instead of indexes. */
 function shown({ tasks }: StoreBed): object | undefined {
   const record = [...tasks.rangeRecords(0), ...tasks.mesh.endedIn(0)][0] as TaskRecord
   const named = (version: TaskRecord['timesVersion']): unknown =>
@@ -63,7 +63,7 @@ function shown({ tasks }: StoreBed): object | undefined {
 }
 
 describe('a change that was journaled', () => {
-  test('gives what its writer has, byte for byte, whatever was done', async () => {
+  test("reproduces the writer's record exactly for any sequence of operations", async () => {
     let compared = 0
     const seen = new Set<string>()
     const verb = fc.constantFrom(...VERBS, 'fresh actor' as const)
@@ -75,7 +75,7 @@ describe('a change that was journaled', () => {
         for (const each of steps) {
           const before = pair.changes
           pair.carryOut(each)
-          // Of what was reached or started and not written yet the other knows nothing.
+          // Skip the comparison while the writer has state that it has not journaled.
           if (pair.changes === before || pair.rooms.isAhead(ID)) continue
           pair.compare()
           compared++

@@ -1,4 +1,4 @@
-/** A disk that has no space for a while, and one whose sync fails: the first is waited out, the second ends the store. */
+/** The store waits for space on a full disk, but stops permanently after a failed sync. */
 
 import { describe, expect, test } from 'vitest'
 import type { CarillonError } from '../../../src/errors.ts'
@@ -6,7 +6,7 @@ import { Judge } from './judge.ts'
 import { carryOut, IDS, SCRIPTS } from './scripts.ts'
 import { Crashed, StoreBed } from './test-bed.ts'
 
-/** Counts the writes of a script: those that `counts` says. */
+/** Counts the writes of a script that match `counts`. */
 async function writesOf(script: string, counts: (sync: boolean) => boolean): Promise<number> {
   const bed = new StoreBed()
   await bed.open()
@@ -24,7 +24,7 @@ async function untilCrash(doing: Promise<void>): Promise<void> {
   }
 }
 
-/** A bed that calls `act` when its write number `at` comes. */
+/** Creates a fixture that calls `act` before matching write number `at`. */
 async function bedThat(
   at: number,
   counts: (sync: boolean) => boolean,
@@ -39,10 +39,7 @@ async function bedThat(
   return bed
 }
 
-const SPILLING = [
-  'a spill to the index, and changes while it is under way',
-  'ends of tasks that the index has',
-]
+const SPILLING = ['changes during an index flush', 'indexed tasks finish']
 
 describe('a store on a disk that is full', () => {
   const waits = SPILLING.flatMap(script => [2500, 12_500].map(ms => ({ script, ms })))
@@ -73,7 +70,7 @@ describe('a store on a disk that is full', () => {
   })
 
   test.each(SPILLING)(
-    'loses nothing acknowledged when it dies meanwhile, at any write of: %s',
+    'loses no acknowledged change if it crashes while waiting, at any write of: %s',
     async script => {
       const count = await writesOf(script, () => true)
       for (let at = 1; at <= count; at++) {
@@ -82,7 +79,7 @@ describe('a store on a disk that is full', () => {
           () => true,
           each => {
             each.disk.full(true)
-            // Killed: the batch that met the full disk may show up later, and what came before it is there too.
+            // After a kill, earlier writes survive, and the batch that hit the full disk may survive too.
             each.clock.setTimer(1700, () => each.isAlive && each.crash({ powerCut: false }))
           },
         )
@@ -99,7 +96,7 @@ describe('a store on a disk that is full', () => {
     },
   )
 
-  test('tells callers after a while that their change is kept, and writes it when there is space', async () => {
+  test('reports STORE_FULL after five seconds and still writes the change once there is space', async () => {
     const bed = new StoreBed()
     await bed.open()
     const judge = new Judge(bed, IDS)
@@ -129,7 +126,7 @@ describe('a store on a disk that is full', () => {
     await judge.restarted()
   })
 
-  test('can be stopped: what was not acknowledged may be lost, the rest is there', async () => {
+  test('can be stopped without losing acknowledged changes', async () => {
     const bed = new StoreBed()
     await bed.open()
     const judge = new Judge(bed, IDS)
@@ -151,9 +148,9 @@ describe('a store on a disk that is full', () => {
   })
 })
 
-describe('trace 24: a store whose disk fails to sync', () => {
+describe('a store whose disk fails to sync', () => {
   test.each(SPILLING)(
-    'says so, tries nothing again, and lost nothing acknowledged, at any sync of: %s',
+    'fails without retrying or losing acknowledged changes, at any sync of: %s',
     async script => {
       const count = await writesOf(script, sync => sync)
       expect(count).toBeGreaterThan(5)
@@ -172,11 +169,11 @@ describe('trace 24: a store whose disk fails to sync', () => {
         if (died instanceof Crashed) throw died
         await bed.clock.advanceBy(100)
         expect(bed.failures[0], `sync ${at} of ${count}`).toMatchObject({ code: 'STORE_FAILED' })
-        // Who waits, and who comes later, is told; the disk is not tried again.
+        // Later callers also get the error, and no further write reaches the disk.
         const acked = judge.acked
         writes = bed.disk.writeCount
         let told: CarillonError | undefined
-        // If a spill has failed, all changes of the script may be synced.
+        // Add an unsynced entry, because the journal may be fully synced if an index flush failed.
         bed.tasks.journal.begin(0).u8(0)
         bed.tasks.journal.end(0)
         bed.tasks.afterSync(error => {

@@ -1,4 +1,4 @@
-/** Which ids need not be looked for in the index. */
+/** Tests the upper bound on indexed IDs, which lets newer IDs skip the index lookup. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -14,13 +14,13 @@ const id = fc.oneof(
   fc.constantFrom('0', '00', '0zz', '1', 'nightly', 'Z', '0mzzzzzzzzzzzzzzzz', '0mzzzzzzz000_000abcdef'),
 )
 
-/** An index with these tasks of range 3, as far as it is read here. */
+/** A stub index that contains these task IDs in range 3. */
 function indexOf(ids: readonly string[]): Store {
   const keys = ids.map(each => taskKey(3, each)).sort(Buffer.compare)
   const cursor = ({ gte, lt }: { readonly gte: Uint8Array; readonly lt: Uint8Array }): StoreCursor => {
     const found = keys.filter(key => Buffer.compare(key, gte) >= 0 && Buffer.compare(key, lt) < 0)
     return {
-      // Fewer than asked for, as a store may.
+      // A store may return fewer entries than requested.
       next: async max => found.splice(0, Math.min(max, 2)).map(key => [key, new Uint8Array(0)]),
       close: async () => undefined,
     }
@@ -28,7 +28,7 @@ function indexOf(ids: readonly string[]): Store {
   return { cursor } as unknown as Store
 }
 
-test('what is in the index, before a start or since, is never said to be above it', async () => {
+test('an indexed ID is never above the bound, whether written before or after startup', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(id, { maxLength: 6 }),
@@ -44,7 +44,7 @@ test('what is in the index, before a start or since, is never said to be above i
   )
 })
 
-test('ids that are made now are above it, range by range', async () => {
+test('newly generated IDs are above the bound of their range', async () => {
   const newest = new NewestIds()
   await newest.read(indexOf([made(NOW - 5000), 'nightly']), [3], idHeadOf(NOW))
   expect(newest.isAbove(3, made(NOW))).toBe(true)
@@ -56,7 +56,7 @@ test('ids that are made now are above it, range by range', async () => {
   expect(newest.isAbove(3, 'nightly')).toBe(false)
 })
 
-test('with too many ids of the future nothing is above them', async () => {
+test('the bound is disabled if too many indexed IDs have future timestamps', async () => {
   const newest = new NewestIds()
   const future = Array.from({ length: 1000 }, (_, i) => made(NOW + i))
   await newest.read(indexOf(future), [3], idHeadOf(NOW))

@@ -1,7 +1,6 @@
 /**
- * The judge of a task store: a list of what was done, in order. The journal is one order of changes, so after any
- * crash the store must be exactly what some first part of that list makes: no shorter than what was acknowledged, and
- * nothing in between left out. Requests and ended runs go with the changes that carried them.
+ * The invariant checker for a task store. It records operations in order. After any crash, the store must match a
+ * prefix of them that includes every acknowledged operation. Requests and finished runs must match the same prefix.
  */
 
 import { expect } from 'vitest'
@@ -11,12 +10,12 @@ import { NEVER, NOT_YET, Run, TaskRecord } from '../../../src/model/task/record.
 import { isRunEnd } from '../../../src/model/task/states.ts'
 import { CALLER, type DefinitionOptions, definition, type StoreBed } from './test-bed.ts'
 
-/** All that can be asked of an id, as text. */
+/** The observable state of one task, as JSON. */
 type State = string
 
 interface Done {
   readonly id: string
-  /** Undefined: nothing is known of the id. */
+  /** The task's state after the operation. */
   readonly state: State
   readonly request: { readonly n: number; readonly madeAt: number } | undefined
 }
@@ -25,11 +24,11 @@ export class Judge {
   readonly #bed: StoreBed
   readonly ids: readonly string[]
   #done: Done[] = []
-  /** How many of them were acknowledged. */
+  /** The number of acknowledged operations. */
   acked = 0
   #ended = new Map<string, string[]>()
   #requests = 0
-  /** Counts what came to pass, so that a test can tell that it tested something. */
+  /** Coverage counters, so that a test can assert that each situation occurred. */
   readonly counts = { cut: 0, lost: 0, spilled: 0, restarts: 0, ended: 0 }
 
   constructor(bed: StoreBed, ids: readonly string[]) {
@@ -41,7 +40,7 @@ export class Judge {
     return this.#done.length
   }
 
-  // --- what an engine does with a store, in small
+  // Simplified engine operations
 
   /** Creates the id, or replaces its definition. */
   create(id: string, known: TaskRecord | undefined, options: DefinitionOptions = {}): void {
@@ -70,7 +69,7 @@ export class Judge {
     this.#note(id, known, { n, madeAt })
   }
 
-  /** The next occurrence is reached, and an attempt of it starts. */
+  /** Opens the next occurrence and starts an attempt. */
   begin(record: TaskRecord): void {
     const { nextAt, definition } = record
     if (nextAt === NEVER || record.runs.length > 3) return
@@ -87,7 +86,7 @@ export class Judge {
     this.#note(record.id, record)
   }
 
-  /** An open run ends, or is to be tried again. */
+  /** Finishes an open run or schedules its retry. */
   outcome(record: TaskRecord, state: 'completed' | 'failed' | 'retrying'): void {
     const { tasks, clock } = this.#bed
     const run = record.runs.find(each => !isRunEnd(each.state))
@@ -103,7 +102,7 @@ export class Judge {
       return this.#note(record.id, record)
     }
     if (state === 'failed') {
-      // A dead task stays, until its time is over.
+      // A dead task is retained until it expires.
       record.expiresAt = run.endedAt + 1e9
       tasks.updated(record, { times: true, runs: [run] })
       this.#keep(record, run, true)
@@ -136,7 +135,7 @@ export class Judge {
     this.#note(record.id, undefined)
   }
 
-  /** Of what was done so far all is acknowledged once this is. */
+  /** Marks all operations so far as acknowledged after the next sync. */
   acknowledge(): void {
     const count = this.#done.length
     const done = this.#done
@@ -145,9 +144,9 @@ export class Judge {
     })
   }
 
-  // --- the verdict
+  // Checks
 
-  /** Compares everything that can be asked of the store with what it must be. */
+  /** Asserts that the store reflects every operation. */
   async check(): Promise<void> {
     await this.#judge(this.#done.length)
   }
@@ -172,7 +171,7 @@ export class Judge {
     for (const record of records) if (record !== undefined) tasks.release(record)
   }
 
-  /** After a restart: the store is what some first part of the list makes; from now on that is the whole list. */
+  /** Asserts that the restarted store matches a valid prefix, and discards the lost operations. */
   async restarted(): Promise<void> {
     this.counts.restarts++
     this.counts.cut += this.#bed.started.cut.length
@@ -185,7 +184,7 @@ export class Judge {
     requests: ReadonlyArray<boolean | undefined>,
     atLeast: number,
   ): void {
-    // Each change shows (if only as a dot), so no two lengths make the same.
+    // Every change alters at least a dot, so at most one prefix matches.
     let length = atLeast
     while (length < this.#done.length && !equal(this.#expectedOf(length), actual)) length++
     if (!equal(this.#expectedOf(length), actual)) {
@@ -208,10 +207,10 @@ export class Judge {
     return expected
   }
 
-  /** What is not in memory is found by its due key: a missing one would be a task that never fires. */
+  /** Checks that flushed records have due keys. A task without one would never fire. */
   async #checkDue(): Promise<void> {
     const { tasks } = this.#bed
-    // A batch that is under way is not on the disk yet.
+    // Wait for any flush in progress to reach the disk.
     await this.#bed.run(tasks.spillsIdle())
     const due = new Set((await this.#bed.dump('d')).map(([key]) => dueIdOf(key)))
     const inMemory = new Set([...tasks.records()].filter(record => record.segment > 0).map(({ id }) => id))
@@ -236,7 +235,7 @@ export class Judge {
     this.#ended.set(record.id, kept)
   }
 
-  /** The run with which it ended does not count any more. */
+  /** Removes the task's final run from the expected results. */
   #removeLast({ id }: TaskRecord): void {
     this.#ended.set(id, this.#ended.get(id)?.filter(each => !isLast(each)) ?? [])
   }
@@ -252,7 +251,7 @@ function stateOf(record: TaskRecord | undefined, ended: string[]): State {
 
 const NOTHING = stateOf(undefined, [])
 
-/** What is kept of a record, but for where it lies. `expiresAt` is the lifecycle's to say, after a start too. */
+/** Returns the persistent fields of a record. Omits `expiresAt`, which the lifecycle recomputes at startup. */
 export function shown(record: TaskRecord): object {
   const { id, range, life, firstLife, rev, hlc, actor, paused, pausedVersion, cancelled, cancelVersion } =
     record

@@ -1,4 +1,4 @@
-/** What nobody is to be told of waits a moment for something to be written with. */
+/** A lazy journal entry has no waiting caller, so it waits briefly to share a write with other entries. */
 
 import { beforeEach, expect, test } from 'vitest'
 import type { Journal } from '../../../src/engine/store/journal.ts'
@@ -8,7 +8,7 @@ const { lazyMs } = OPTIONS.journal
 
 let bed: StoreBed
 let journal: Journal
-/** Writes of the journal. */
+/** The number of synced writes. */
 let commits: number
 
 beforeEach(async () => {
@@ -30,13 +30,13 @@ function lazily(write: () => void): void {
   journal.endLazy(before)
 }
 
-/** The end of a turn. */
+/** Ends the turn and advances the clock. */
 async function turn(ms = 0): Promise<void> {
   bed.tasks.flush()
   await bed.clock.advanceBy(ms)
 }
 
-test('it goes with what comes next, in one write', async () => {
+test('a lazy entry shares a write with the next regular entry', async () => {
   lazily(change)
   await turn(1)
   expect([commits, journal.isLazy]).toEqual([0, true])
@@ -46,7 +46,7 @@ test('it goes with what comes next, in one write', async () => {
   expect([commits, journal.isLazy]).toEqual([1, false])
 })
 
-test('if nothing comes it goes alone, when its time is over', async () => {
+test('lazy entries are written on their own after lazyMs', async () => {
   lazily(change)
   await turn(lazyMs - 1)
   lazily(change)
@@ -58,7 +58,7 @@ test('if nothing comes it goes alone, when its time is over', async () => {
   expect(commits).toBe(1)
 })
 
-test('it waits behind a write that is under way, too', async () => {
+test('a lazy entry still waits after an in-flight write finishes', async () => {
   change()
   await turn()
   lazily(change)
@@ -70,8 +70,8 @@ test('it waits behind a write that is under way, too', async () => {
 
 test.each([
   ['waits for the sync', () => journal.afterSync(() => {})],
-  ['is to be told when others have it', () => journal.endLazyWait()],
-])('it goes at once if somebody %s', async (_, ask) => {
+  ['waits for replication', () => journal.endLazyWait()],
+])('a lazy entry is written immediately if a caller %s', async (_, ask) => {
   lazily(() => {
     change()
     ask()
@@ -80,7 +80,7 @@ test.each([
   expect(commits).toBe(1)
 })
 
-test('a stop writes it', async () => {
+test('draining the journal writes lazy entries', async () => {
   lazily(change)
   await turn()
   await bed.run(journal.drain())

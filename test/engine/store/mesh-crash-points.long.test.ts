@@ -1,4 +1,6 @@
-/** Lives of a store of a mesh, cut off at each of their writes (crash-points.ts), and judged by what was journaled. */
+/**
+ * Crashes a replicated store at each write of a script (crash-points.ts) and compares it with a model of the journal.
+ */
 
 import { describe, expect, test } from 'vitest'
 import { atEveryWrite } from './crash-points.ts'
@@ -8,12 +10,12 @@ import { OPTIONS } from './test-bed.ts'
 
 const OPTIONS_HERE = { ranges: RANGES, replicated: true, endedKeepMs: 1e9, requestWindowMs: 1e14 }
 
-/** Each turn: what is done, then what it ends with. */
+/** The actions of one turn, and how the turn ends. */
 type Turn = readonly [acts: readonly string[], end: 'flush' | 'sync' | 'settle']
 
 /**
- * An act is a word and what it is about: `create a`, `peer create a`, `deliver 0`, `copy 0 a`, `follow-up a`, `drop 0 a`,
- * `delete 0`, `stable 0`, `requests 0`.
+ * Runs a script. Each action is a verb with a range or task ID, such as `create a`, `peer create a`, `deliver 0` or
+ * `copy 0 a`.
  */
 async function carryOut(world: MeshWorld, turns: readonly Turn[]): Promise<void> {
   for (const [acts, end] of turns) {
@@ -38,20 +40,20 @@ async function carryOut(world: MeshWorld, turns: readonly Turn[]): Promise<void>
 }
 
 const SCRIPTS: Record<string, readonly Turn[]> = {
-  'changes of others, and what ends': [
+  'remote changes and finished tasks': [
     [['create a', 'create b', 'peer create c', 'peer create d'], 'sync'],
     [['deliver 0', 'deliver 1', 'finish a'], 'flush'],
     [['peer finish c', 'peer cancel d', 'create e', 'create a'], 'settle'],
     [['deliver 0', 'deliver 1', 'finish e'], 'flush'],
     [['stable 0', 'stable 1', 'create c', 'create d'], 'settle'],
   ],
-  'a copy, and its requests': [
+  'copied records and requests': [
     [['peer create a', 'peer create b', 'peer create c', 'peer finish c', 'create b'], 'flush'],
     [['copy 0 a', 'copy 1 a', 'copy 0 b', 'copy 1 b', 'copy 0 c', 'copy 1 c'], 'flush'],
     [['requests 0', 'requests 1', 'pause a', 'pause b'], 'settle'],
     [['peer pause a', 'deliver 0', 'deliver 1'], 'settle'],
   ],
-  'a range is let go of while its segments are spilled, and comes back': [
+  'a range is deleted during a flush and recreated': [
     [['create a', 'create b', 'create c', 'create d', 'create e'], 'settle'],
     [['pause a', 'pause b', 'pause c', 'pause d', 'pause e', 'finish b'], 'flush'],
     [['delete 0', 'create a', 'create c'], 'flush'],
@@ -59,13 +61,13 @@ const SCRIPTS: Record<string, readonly Turn[]> = {
     [['delete 1', 'create b', 'create d', 'pause d'], 'flush'],
     [['create a', 'create b', 'create c', 'finish d'], 'settle'],
   ],
-  'a range is let go of twice before the index is emptied once': [
+  'a range is deleted twice before its index is cleared': [
     [['create a', 'create b', 'create c', 'create d', 'create e'], 'settle'],
     [['delete 0', 'create a', 'delete 0', 'create c', 'create a'], 'flush'],
     [['pause a', 'pause b', 'pause c', 'delete 1'], 'flush'],
     [['create b', 'create d', 'pause d', 'pause b'], 'settle'],
   ],
-  'what was let go of is copied back, as it was': [
+  'deleted records are copied back unchanged': [
     [['peer create a', 'peer create b', 'peer create c', 'deliver 0', 'deliver 1'], 'settle'],
     [['delete 0', 'delete 1', 'copy 0 a', 'copy 1 a', 'copy 0 b', 'copy 1 b'], 'flush'],
     [['copy 0 c', 'copy 1 c', 'deliver 0', 'deliver 1'], 'flush'],
@@ -80,7 +82,7 @@ const SCRIPTS: Record<string, readonly Turn[]> = {
   ],
 }
 
-describe('a store of a mesh that dies at any of its writes', () => {
+describe('a replicated store that crashes at any write', () => {
   for (const [name, turns] of Object.entries(SCRIPTS)) {
     test(name, async () => {
       const points = await atEveryWrite(
@@ -94,7 +96,7 @@ describe('a store of a mesh that dies at any of its writes', () => {
         async ({ bed, where }, world) => {
           await bed.open()
           await world.restarted(where)
-          // It goes on, and dies once more.
+          // Continue after recovery, then crash again.
           await carryOut(world, [[['create a', 'create e', 'deliver 0', 'deliver 1'], 'flush']])
           await world.check(where)
           await carryOut(world, [[['pause a', 'delete 0', 'create c', 'finish e'], 'sync']])
@@ -110,7 +112,7 @@ describe('a store of a mesh that dies at any of its writes', () => {
     })
   }
 
-  test('has small segments in these scripts, so that most of what they say is spilled', () => {
+  test('uses segments small enough for the scripts to trigger index flushes', () => {
     expect(OPTIONS.journal.segmentChangesMax).toBeLessThan(10)
   })
 })

@@ -1,6 +1,6 @@
 /**
- * The judge of a store of a mesh: the list of what was journaled, carried out by the rules of src/model/task on plain maps. After
- * a crash the store must be what some first part of the list makes, no shorter than what was synced.
+ * The invariant checker for a replicated store. It applies journal entries to plain maps with the rules of
+ * src/model/task. After a crash, the store must match a prefix of the entries that includes all synced ones.
  */
 
 import { expect } from 'vitest'
@@ -25,14 +25,14 @@ export const RANGES = 2
 export const IDS = ['a', 'b', 'c', 'd', 'e']
 const makeRun = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
 
-/** Everything that can be asked, as text; by the place of a record, by range, by request. */
+/** The observable state of a store, in comparable form. */
 interface Shown {
   readonly records: Record<string, string>
   readonly states: Record<string, object>
   readonly requests: Record<string, string>
 }
 
-/** What a list of entries comes to. */
+/** The state that a list of journal entries produces. */
 class Model {
   readonly #actors: Actors
   readonly records = new Map<number, Map<string, TaskRecord>>()
@@ -88,12 +88,12 @@ class Model {
   }
 }
 
-/** What has happened so far, how often. */
+/** Returns zeroed coverage counters. */
 export function noCounts() {
   return { restarts: 0, lost: 0, dropped: 0, deleted: 0, spilled: 0, ended: 0, outbox: 0, deferred: 0 }
 }
 
-/** A store under test, and a peer of it that never dies. */
+/** The store under test and a peer that never crashes. */
 export class MeshWorld {
   readonly bed: StoreBed
   readonly peer: StoreBed
@@ -101,12 +101,12 @@ export class MeshWorld {
   readonly #peerRooms: Rooms
   /** The peer's changes, by range, in the order of their numbers. */
   readonly #log = new Map<number, Uint8Array[]>()
-  /** Of the judge's own table. */
+  /** The checker's own actor table, which survives store restarts. */
   readonly #actors = new Actors([])
   #entries: Entry[] = []
-  /** How many of them are synced. */
+  /** The number of synced entries. */
   #synced = 0
-  /** Own changes that the peer has not got yet. */
+  /** Local changes that the peer has not received yet. */
   #toPeer: Array<Entry & { readonly kind: 'change' }> = []
   readonly counts = noCounts()
 
@@ -117,7 +117,7 @@ export class MeshWorld {
     this.#peerRooms = new Rooms(this.peer, 1)
   }
 
-  /** The bed is open. */
+  /** Starts recording. The fixture must be open. */
   begin(): void {
     this.bed.wrote = (range, bytes, _, dot) => {
       const actor = this.#actors.learn(this.bed.tasks.actors.startIdOf(dot.actor))
@@ -148,7 +148,7 @@ export class MeshWorld {
     return VersionVector.from([...vector.dots()].map(learn), vector.holes.map(learn), vector.life)
   }
 
-  // --- what is done
+  // Operations
 
   async act(verb: Verb, id: string, recurring: boolean, pick: number): Promise<void> {
     await this.bed.run(this.bed.tasks.load([id]))
@@ -175,7 +175,7 @@ export class MeshWorld {
     if (loading !== undefined) await this.bed.run(loading)
   }
 
-  /** The next of the peer's changes arrive. */
+  /** Applies up to `max` of the peer's next changes. */
   async deliver(range: number, max: number): Promise<void> {
     const { tasks, states } = this.bed
     const log = this.#log.get(range) ?? []
@@ -193,7 +193,7 @@ export class MeshWorld {
     }
   }
 
-  /** The same, for a range for which this store does not act. */
+  /** Like `deliver`, but defers the changes as a non-owner does. */
   defer(range: number, max: number): void {
     const { tasks, states } = this.bed
     const startId = this.peer.tasks.identity.actor.startId
@@ -214,7 +214,7 @@ export class MeshWorld {
     this.counts.deferred += changes.length
   }
 
-  /** One record of the peer is copied, as in the midst of a copy. */
+  /** Copies one record from the peer, as a range transfer does. */
   async copy(range: number, id: string): Promise<void> {
     const loading = this.peer.tasks.mesh.loadIn(range, [id])
     if (loading !== undefined) await this.peer.run(loading)
@@ -231,7 +231,7 @@ export class MeshWorld {
     this.#entries.push({ kind: 'extras', range, bytes })
   }
 
-  /** Both get all; then what has ended goes, and ended runs are pruned. */
+  /** Exchanges all changes with the peer, then prunes finished records and runs. */
   async stable(range: number): Promise<void> {
     const { tasks, states } = this.bed
     await this.deliver(range, 1000)
@@ -256,7 +256,7 @@ export class MeshWorld {
     }
   }
 
-  /** A record goes, as a copy says that it ended. */
+  /** Drops a record, as when a range transfer shows that it has finished. */
   async drop(range: number, id: string): Promise<void> {
     const { tasks } = this.bed
     await this.#loaded(range, [id])
@@ -269,7 +269,7 @@ export class MeshWorld {
     this.#entries.push({ kind: 'drop', range, id, life })
   }
 
-  /** The range is let go of, and comes back with nothing. */
+  /** Deletes the range and recreates it empty. */
   deleteRange(range: number): void {
     const { tasks, states } = this.bed
     const live = [...tasks.rangeRecords(range)]
@@ -290,7 +290,7 @@ export class MeshWorld {
     this.#synced = Math.max(this.#synced, count)
   }
 
-  /** What has been given to the journal so far counts once this is told. */
+  /** Marks all entries so far as synced after the next sync. */
   acknowledge(): void {
     const count = this.#entries.length
     const entries = this.#entries
@@ -299,13 +299,13 @@ export class MeshWorld {
     })
   }
 
-  // --- the verdict
+  // Checks
 
   async check(where = ''): Promise<void> {
     await this.#judge(this.#entries.length, where)
   }
 
-  /** The bed was opened after a crash: from here on what it has is the whole list. */
+  /** Checks the store after a crash and discards the lost entries from the model. */
   async restarted(where = ''): Promise<void> {
     this.counts.restarts++
     this.rooms.restarted()
@@ -350,7 +350,7 @@ export class MeshWorld {
     return { records, states, requests }
   }
 
-  /** All requestIds that were ever given. */
+  /** All request numbers issued so far. */
   get #numbers(): number[] {
     const numbers: number[] = []
     for (let n = 0; n < this.rooms.requests; n++) numbers.push(n)
@@ -396,7 +396,7 @@ export class MeshWorld {
     return { records, states, requests }
   }
 
-  /** What is not in memory is found by its due key; and the index has nothing that nobody knows. */
+  /** Checks that every flushed record that must be loaded again has a due key. */
   async #checkIndex(where: string): Promise<void> {
     const { tasks } = this.bed
     for (let range = 0; range < RANGES; range++) {
@@ -404,7 +404,7 @@ export class MeshWorld {
       const records = new Map<string, TaskRecord>()
       for (const record of [...tasks.rangeRecords(range), ...tasks.mesh.endedIn(range)])
         records.set(record.id, record)
-      // A batch that is under way is not on the disk yet.
+      // Wait for any flush in progress to reach the disk.
       await this.bed.run(tasks.spillsIdle())
       const due = new Set((await this.bed.dump('d')).map(([key]) => `${rangeOfKey(key)}/${dueIdOf(key)}`))
       for (const { id, ended } of heads) {
@@ -417,7 +417,7 @@ export class MeshWorld {
     }
   }
 
-  /** When all is spilled: the index has what there is, and nothing else. */
+  /** Checks that a fully flushed index contains exactly the known records. */
   async checkSettled(): Promise<void> {
     await this.bed.settle()
     const known = new Set<string>()
@@ -425,14 +425,14 @@ export class MeshWorld {
       const { heads } = await this.bed.run(this.bed.tasks.mesh.pageOf(range, undefined, 1000))
       for (const { id } of heads) known.add(`${range}/${id}`)
     }
-    // A tombstone is there until its segment is spilled.
+    // A deleted record stays in the index until its segment is flushed.
     if (this.bed.tasks.journal.bytes > 0) return
     const stored = (await this.bed.dump('t')).map(([key]) => `${rangeOfKey(key)}/${taskIdOf(key)}`)
     expect(stored.sort()).toEqual([...known].sort())
   }
 }
 
-/** What waits in another range than its own has a number of its own. */
+/** A follow-up in the outbox of another range uses a derived request number. */
 function numberOf(range: number, id: string, requestNumber: number): number {
   return rangeOf(id, RANGES) === range ? requestNumber : waitingNumber(requestNumber)
 }

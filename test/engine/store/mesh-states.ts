@@ -1,4 +1,4 @@
-/** States of ranges for tests of a store of a mesh. */
+/** Range state helpers for tests of replicated stores. */
 
 import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
 import type { RangeState } from '../../../src/protocols/replication/replica-host.ts'
@@ -11,7 +11,7 @@ export function stateOf(vector: VersionVector = VersionVector.EMPTY): RangeState
   return { vector, lists: FormerLists.NONE, list: STORES, quorum: 2, ready: true }
 }
 
-/** Saves a state as replication does: journaled, and its own from then on. */
+/** Journals a range state and makes it current, as replication does. */
 export function save(bed: StoreBed, range: number, state: RangeState = stateOf()): void {
   bed.states.all.set(range, state)
   bed.tasks.mesh.saveState(range, state)
@@ -21,7 +21,7 @@ interface Named {
   readonly tasks: { readonly actors: { nameOf(actor: number): string } }
 }
 
-/** What is left of a state when it is compared: by names, since numbers of actors differ from boot to boot. */
+/** Returns a state in comparable form. It uses actor names, because actor indexes change between restarts. */
 export function shownState({ tasks }: Named, { vector, list, quorum, ready }: RangeState): object {
   const name = (actor: number): string => tasks.actors.nameOf(actor)
   return {

@@ -1,7 +1,6 @@
 /**
- * A store of a mesh against a list of what was journaled (mesh-model.ts): own changes, those of a peer, copies, drops,
- * ranges that are let go of, in any order, with crashes at any instant, and segments so small that spills are always
- * under way.
+ * Model-based test of a replicated store (mesh-model.ts). It interleaves local and remote changes, copies, drops, range
+ * deletions and crashes. Tiny segments keep index flushes in flight.
  */
 
 import fc from 'fast-check'
@@ -97,8 +96,8 @@ async function carryOut(world: MeshWorld, one: Command): Promise<void> {
   }
 }
 
-describe('a store of a mesh that crashes', () => {
-  test('has all that was synced, and of the rest a first part, whatever was done', async () => {
+describe('a replicated store that crashes', () => {
+  test('recovers a prefix of any operation sequence, including everything synced', async () => {
     const seen = noCounts()
     await fc.assert(
       fc.asyncProperty(
@@ -125,7 +124,7 @@ describe('a store of a mesh that crashes', () => {
       ),
       { seed: 20_251_128, numRuns: 500 },
     )
-    // It did test what it says.
+    // Check that every situation was exercised.
     expect(Math.min(...Object.values(seen))).toBeGreaterThan(50)
   })
 })

@@ -1,4 +1,4 @@
-/** What a store of a mesh does that one alone does not, case by case. */
+/** Tests the behaviour that distinguishes a replicated store from a standalone one. */
 
 import { describe, expect, test } from 'vitest'
 import { PAST_RUNS_DEFAULTS } from '../../../src/engine/store/history/options.ts'
@@ -19,7 +19,7 @@ async function meshBed(options: Partial<TaskStoreOptions> = {}): Promise<StoreBe
   return bed
 }
 
-/** Ends the task of an id at once. */
+/** Creates a task and completes it. */
 function finish(bed: StoreBed, id: string): TaskRecord {
   const rooms = new Rooms(bed)
   rooms.carryOut('create', id, false, 0)
@@ -28,14 +28,14 @@ function finish(bed: StoreBed, id: string): TaskRecord {
   return record
 }
 
-/** The peer's actor by the table of actors of the other. */
+/** Returns the index of the peer's actor in the actor table of `bed`. */
 function peerOf(bed: StoreBed, { tasks }: StoreBed): number {
   const name = tasks.actors.nameOf(tasks.identity.actor.index)
   return Array.from({ length: 20 }, (_, i) => i).find(i => bed.tasks.actors.nameOf(i) === name) as number
 }
 
 describe('a store that joins a mesh', () => {
-  test('is taken over with what its index and its journal have, and is never alone again', async () => {
+  test('keeps its index and journal, and can no longer open standalone', async () => {
     const bed = new StoreBed({ ranges: 2 })
     await bed.open()
     const rooms = new Rooms(bed)
@@ -62,7 +62,7 @@ describe('a store that joins a mesh', () => {
     await expect(bed.open({ replicated: false })).rejects.toMatchObject({ code: 'MESH_STORE' })
   })
 
-  test('is refused alone when only its journal says that it was one of a mesh', async () => {
+  test('cannot open standalone even if only its journal contains mesh state', async () => {
     const bed = await meshBed()
     await bed.drain()
     bed.crash()
@@ -73,8 +73,8 @@ describe('a store that joins a mesh', () => {
   })
 })
 
-describe('an ended record', () => {
-  test('is gone for who asks by its id, and stays until all have its end', async () => {
+describe('a finished record', () => {
+  test('is hidden from lookups but retained until all replicas have its completion', async () => {
     const bed = await meshBed()
     const { tasks, states } = bed
     const record = finish(bed, 'a')
@@ -95,7 +95,7 @@ describe('an ended record', () => {
     expect(await bed.dump('t')).toEqual([])
   })
 
-  test('is dropped with its end where no other store keeps the range, also for the next start', async () => {
+  test('is dropped immediately and durably if its range has no other replica', async () => {
     const bed = await meshBed()
     bed.isUnshared = true
     const { range, life, gone } = finish(bed, 'a')
@@ -109,7 +109,7 @@ describe('an ended record', () => {
     expect(ended?.task).toMatchObject({ fired: 1, lastAt: ended?.run.instant })
   })
 
-  test('stays there if an earlier start has written it', async () => {
+  test('is retained without other replicas if an earlier incarnation wrote it', async () => {
     const bed = await meshBed()
     bed.isUnshared = true
     new Rooms(bed).carryOut('create', 'a', false, 0)
@@ -121,7 +121,7 @@ describe('an ended record', () => {
     expect(bed.tasks.mesh.endedIn(record?.range as number)).toEqual([record])
   })
 
-  test('makes place for a new life of its id', async () => {
+  test('is replaced by a new generation with the same ID', async () => {
     const bed = await meshBed()
     const before = finish(bed, 'a')
     new Rooms(bed, 1).carryOut('create', 'a', false, 0)
@@ -130,7 +130,7 @@ describe('an ended record', () => {
     expect(bed.tasks.mesh.endedIn(before.range)).toEqual([])
   })
 
-  test('comes to mind after a start by its due key, and goes when it was kept for long enough', async () => {
+  test('is reloaded through its due key after a restart, and expires after endedKeepMs', async () => {
     const bed = await meshBed({ endedKeepMs: 1000, journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const { range } = finish(bed, 'a')
     await bed.settle()
@@ -152,7 +152,7 @@ describe('an ended record', () => {
     expect([await bed.dump('t'), await bed.dump('d')]).toEqual([[], []])
   })
 
-  test('goes early, the oldest first, when they are too many', async () => {
+  test('is dropped early, oldest first, beyond endedBytesMax', async () => {
     const bed = await meshBed({ endedBytesMax: 2000 })
     const ids = ['a', 'b', 'c', 'd', 'e', 'f']
     for (const id of ids) finish(bed, id)
@@ -163,7 +163,7 @@ describe('an ended record', () => {
     expect(kept.length).toBeLessThan(ids.length)
   })
 
-  test('that a greater version revives is live again', async () => {
+  test('is revived by a newer version', async () => {
     const bed = await meshBed()
     const peer = new StoreBed(MESH, 'peer')
     await peer.open()
@@ -190,8 +190,8 @@ describe('an ended record', () => {
   })
 })
 
-describe('ended runs of a record', () => {
-  test('stay until all have them, but no more than a hundred', async () => {
+describe('finished runs of a record', () => {
+  test('are retained until all replicas have them, up to 100', async () => {
     const bed = await meshBed()
     const { tasks, states } = bed
     const rooms = new Rooms(bed)
@@ -207,7 +207,7 @@ describe('ended runs of a record', () => {
     expect(record.runs.at(-1)?.instant).toBe(record.lastAt)
   })
 
-  test('trace 47: that were pruned elsewhere come to a store that has them open as no longer open', async () => {
+  test('are removed from a stale replica by a copy that has pruned them', async () => {
     const bed = await meshBed()
     const peer = new StoreBed(MESH, 'peer')
     await peer.open()
@@ -232,7 +232,7 @@ describe('ended runs of a record', () => {
     expect([merged.record === record, record?.runs, merged.forgotten, merged.ended]).toEqual([
       ...[true, [], [open], []],
     ])
-    // Nor does an older copy, or a replay, bring it back.
+    // Neither an older copy nor a replay restores the run.
     expect(adopt(old)).toMatchObject({ forgotten: [], ended: [] })
     await bed.drain()
     bed.crash()
@@ -244,8 +244,8 @@ describe('ended runs of a record', () => {
     expect(bed.tasks.peek('a')).toMatchObject({ runs: [] })
   })
 
-  // One that may not leave fills the memory for as long as a single store is away, and nothing that is due is read any more.
-  test('keep nothing in memory, and go when their record comes again', async () => {
+  // Pinned records would fill the memory while one replica is down, and due tasks could no longer be loaded.
+  test('do not pin the record in memory, and are pruned after it is reloaded', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const { tasks, states } = bed
     const rooms = new Rooms(bed)
@@ -262,8 +262,8 @@ describe('ended runs of a record', () => {
   })
 })
 
-describe('a follow-up that waits in the range of its run', () => {
-  test('is seen by nobody but replication, stays in memory, and is read first after a start', async () => {
+describe("a follow-up in the outbox of its parent's range", () => {
+  test('is hidden from queries, stays in memory and is reloaded after a restart', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
     const range = 1 - bed.tasks.rangeOf('a')
     new Rooms(bed).followUp(range, 'a')
@@ -284,7 +284,7 @@ describe('a follow-up that waits in the range of its run', () => {
   })
 })
 
-test('what is being read when a store stops goes no further', async () => {
+test('read callbacks are not invoked after the store stops', async () => {
   const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1 } })
   for (const id of ['a', 'b', 'c']) {
     new Rooms(bed).carryOut('create', id, false, 0)
@@ -304,8 +304,8 @@ test('what is being read when a store stops goes no further', async () => {
   expect([called, bed.failures]).toEqual([['before'], []])
 })
 
-describe('a range that was let go of', () => {
-  test('has nothing at once, whatever the index has, and what comes later stays', async () => {
+describe('a deleted range', () => {
+  test('is empty immediately despite its index entries, and keeps later writes', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 3 } })
     const rooms = new Rooms(bed)
     const ids = ['a', 'b', 'c', 'd', 'e', 'f']
@@ -336,10 +336,10 @@ describe('a range that was let go of', () => {
     expect((await bed.run(bed.tasks.page(undefined, 10))).records.length).toBe(others.length + 1)
   })
 
-  test('has its past runs after a crash, for the stores that have yet to fetch them', async () => {
+  test('keeps its run history after a crash, so that other nodes can fetch it', async () => {
     const journal = { ...OPTIONS.journal, segmentChangesMax: 4 }
     const bed = await meshBed({ past: PAST_RUNS_DEFAULTS, journal })
-    // Runs of long ago are not kept.
+    // Use the current time, because the history discards old runs.
     const rooms = new Rooms(bed, bed.clock.now())
     rooms.requests = 0
     for (const id of ['a', 'b', 'c', 'd']) rooms.carryOut('create', id, false, 0)
@@ -357,8 +357,8 @@ describe('a range that was let go of', () => {
   })
 })
 
-describe('requests of a mesh', () => {
-  test('that were answered and forgotten are refused where a copy came from who knows, after a start too', async () => {
+describe('the replicated request log', () => {
+  test('rejects requests below a mark copied from a peer, even after a restart', async () => {
     const [bed, peer] = [await meshBed(), await meshBed()]
     const madeAt = bed.clock.now()
     peer.tasks.requests.add(CALLER, 7, 7, madeAt)
@@ -374,11 +374,11 @@ describe('requests of a mesh', () => {
     expect(bed.tasks.requests.find(CALLER, 8, madeAt, bed.clock.now())).toBeUndefined()
   })
 
-  test('show that a task which comes was made here before by another store, and has gone since', async () => {
+  test('detects a copied task whose request already created a since-deleted task here', async () => {
     const [bed, peer] = [await meshBed(), new StoreBed(MESH, 'peer')]
     await peer.open()
     for (const range of [0, 1]) save(peer, range)
-    // Both carry out the first request of one caller.
+    // Both stores execute the same request.
     for (const each of [bed, peer]) new Rooms(each).carryOut('create', 'a', false, 0)
     const { range, dots } = peer.tasks.peek('a') as TaskRecord
     const copy = peer.tasks.mesh.encodeRecord(range, 'a') as Uint8Array
@@ -393,7 +393,7 @@ describe('requests of a mesh', () => {
     expect([bed.tasks.mesh.takeRecreated(range), bed.tasks.mesh.takeRecreated(range)]).toEqual([true, false])
   })
 
-  test('know the change that they made, after a start too, until they are too old', async () => {
+  test('maps requests to their changes across restarts until they expire', async () => {
     const bed = await meshBed({
       requestWindowMs: 60_000,
       journal: { ...OPTIONS.journal, segmentChangesMax: 2 },
@@ -432,14 +432,14 @@ describe('requests of a mesh', () => {
     for (const state of [stateOf(), stateOf(), stateOf()]) save(bed, 0, state)
     await bed.settle()
     expect(() => found()).toThrow(/for only 60000 ms/)
-    // The value on the disk went with its time; what is left is how far the caller has its answers.
+    // The stored response has expired. Only the caller's acknowledgement mark remains.
     const values = (await bed.dump('q')).map(([, value]) => Buffer.from(value).toString())
     expect(values).toEqual([expect.not.stringContaining('paused')])
   })
 })
 
 describe('a store whose commits are synced at intervals', () => {
-  test('syncs what a waiting change needs at once, also if it was written before', async () => {
+  test('syncs immediately on syncNext, including earlier unsynced writes', async () => {
     const journal = { ...OPTIONS.journal, durability: 'interval', intervalMs: 50_000 } as const
     const bed = await meshBed({ journal })
     await bed.drain()
@@ -468,8 +468,8 @@ describe('a store whose commits are synced at intervals', () => {
   })
 })
 
-describe('a journal of a mesh that lost a blob', () => {
-  test('stops the start, and leaves holes in its contexts after a repair', async () => {
+describe('a replicated journal with a corrupt blob', () => {
+  test('fails to open, and has a hole in its version vector after repair', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
     const rooms = new Rooms(bed)
     const range = bed.tasks.rangeOf('a')
@@ -490,8 +490,8 @@ describe('a journal of a mesh that lost a blob', () => {
   })
 })
 
-describe('a journal of a mesh whose server has lost a blob', () => {
-  test('starts as a new store, with holes in its contexts that the copies fill', async () => {
+describe('a replicated journal whose database lost a blob', () => {
+  test('opens with a new store ID and a hole in its version vector', async () => {
     const bed = await meshBed({
       isInDatabase: true,
       journal: { ...OPTIONS.journal, segmentChangesMax: 1000 },
@@ -513,12 +513,10 @@ describe('a journal of a mesh whose server has lost a blob', () => {
   })
 })
 
-describe('a state that was written after what the journal lost', () => {
-  // Trace 66. A bit of B's journal is flipped, where a task is made. Later a view moves the range, and B writes the
-  // state of it down, with a context that covers that change. B is repaired without the broken part, and believes
-  // the state: a task that it covers and has not would have ended. So A does not send it, and counts B's copy; only
-  // a comparison of records would find it, after half an hour. (rule 18)
-  test('covers no more than what is here (trace 66)', async () => {
+describe('a range state journaled after a corrupt blob', () => {
+  // A task's creation is corrupt, but a later range state covers that change. If repair trusted the state, the missing
+  // task would appear finished, and no replica would resend it.
+  test('covers only the surviving changes after repair', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
     const rooms = new Rooms(bed)
     const range = bed.tasks.rangeOf('a')
@@ -541,14 +539,14 @@ describe('a state that was written after what the journal lost', () => {
     await bed.overwrite(blobs.at(-3) as Uint8Array, Uint8Array.of(1, 2, 3))
     await bed.open({ repair: true })
     const { vector } = bed.started.states.get(range) ?? stateOf()
-    // Its own next change tells that there was one before it. What a copy may have brought is asked for again.
+    // The next local change reveals the hole. Versions that came from a range copy must be fetched again.
     expect([[...vector.dots()], vector.holes]).toEqual([[{ actor, n: 3 }], [{ actor, n: 2 }]])
     expect([...bed.tasks.rangeRecords(range)].map(({ id }) => id)).toEqual(['a', ids[1]])
   })
 })
 
-describe('what others wrote', () => {
-  test('is refused when it can not be read, and then nothing was journaled', async () => {
+describe('data from other replicas', () => {
+  test('is rejected without being journaled if it is corrupt', async () => {
     const bed = await meshBed()
     const peer = new StoreBed(MESH, 'peer')
     await peer.open()
@@ -569,7 +567,7 @@ describe('what others wrote', () => {
     for (const bytes of changes) {
       for (let length = 0; length < bytes.length; length++) {
         if (length > 40 && length < bytes.length - 10) continue
-        // A payload may be cut and still be one.
+        // Lengths inside the payload are skipped, because a truncated payload can still be valid.
         const read = () => tasks.mesh.apply(range, actor, 1, bytes.slice(0, length))
         expect(read, `${length} of ${bytes.length}`).toThrow(
           expect.objectContaining({ name: 'CorruptBytes' }),

@@ -1,10 +1,10 @@
-/** A store tells its next start whether it was closed, or its process died. */
+/** A store records whether its last shutdown was clean. */
 
 import { expect, test } from 'vitest'
 import { END_KEY } from '../../../src/engine/store/keys.ts'
 import { StoreBed } from './test-bed.ts'
 
-test('a store that was closed says so to its next start, one whose process died does not', async () => {
+test('startup distinguishes a clean close from a crash', async () => {
   const bed = new StoreBed()
   const wasCut = async (): Promise<boolean> => {
     await bed.open()
@@ -19,7 +19,7 @@ test('a store that was closed says so to its next start, one whose process died 
   expect(await wasCut()).toBe(true)
   await bed.close()
   expect(await wasCut()).toBe(false)
-  // As a version left it that has no such word: nothing is known.
+  // Older versions wrote no shutdown marker, so a missing one does not imply a crash.
   await bed.run(bed.store.write([{ type: 'del', key: END_KEY }], { sync: true }))
   bed.crash()
   expect(await wasCut()).toBe(false)

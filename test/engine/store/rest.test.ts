@@ -1,4 +1,4 @@
-/** A closed segment rests before it is moved to the index: what ends meanwhile is never written there. */
+/** A closed journal segment waits before it is flushed, so tasks that finish meanwhile never reach the index. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { taskIdOf } from '../../../src/engine/store/keys.ts'
@@ -22,7 +22,7 @@ beforeEach(async () => {
   judge = new Judge(bed, IDS)
 })
 
-test('a task that ends while the segment rests never touches the index, one that lives on is moved there', async () => {
+test('only tasks that outlive the flush delay are written to the index', async () => {
   await carryOut(bed, judge, [
     ['+a +b +c +d +e', 'settle'],
     ['>a >b', 'settle'],
@@ -36,7 +36,7 @@ test('a task that ends while the segment rests never touches the index, one that
   await judge.check()
 })
 
-test('the next segment to be closed ends the rest', async () => {
+test('closing the next segment ends the flush delay', async () => {
   await carryOut(bed, judge, [
     ['+a +b +c +d +e', 'settle'],
     ['=a =b =c =d =e', 'settle'],
@@ -45,7 +45,7 @@ test('the next segment to be closed ends the rest', async () => {
   expect(bed.tasks.journal.segmentsWaiting).toBe(1)
 })
 
-test('after a crash what rested is replayed, and moved at once', async () => {
+test('a delayed segment is replayed and flushed immediately after a crash', async () => {
   await carryOut(bed, judge, [['+a +b +c +d +e', 'settle']])
   bed.crash()
   await bed.open()

@@ -5,7 +5,7 @@ import { RetryingStore } from '../../../src/engine/store/retrying-store.ts'
 import { CarillonError, type ErrorCode } from '../../../src/errors.ts'
 import type { CursorOptions, StoreCursor } from '../../../src/ports/store.ts'
 
-/** Fails the next calls with these codes; notes all of them. */
+/** Records calls and fails them with the codes queued in `failures`. */
 class FailingStore extends MemoryStore {
   readonly calls: string[] = []
   failures: ErrorCode[] = []
@@ -51,7 +51,7 @@ class FailingStore extends MemoryStore {
   }
 }
 
-describe('a store that waits for space', () => {
+describe('RetryingStore', () => {
   const key = Uint8Array.of(1)
   let clock: VirtualClock
   let store: FailingStore
@@ -80,7 +80,7 @@ describe('a store that waits for space', () => {
     return said
   }
 
-  test('opens it again until there is space, then makes the same call again', async () => {
+  test('reopens the store until there is space, then retries the write', async () => {
     store.failures = ['STORE_FULL', 'STORE_FULL', 'STORE_FULL']
     expect(await outcome(patient.write([{ type: 'put', key, value: key }], true))).toBe('done')
     expect(store.calls).toEqual(['write', 'reopen', 'reopen', 'reopen', 'write'])
@@ -88,7 +88,7 @@ describe('a store that waits for space', () => {
     expect(fullness).toEqual([true, false])
   })
 
-  test('shares one wait among all who call, and clears as patiently as it writes', async () => {
+  test('shares one recovery between concurrent writes and clears', async () => {
     store.failures = ['STORE_FULL', 'STORE_FULL']
     const writes = [patient.write([], true), patient.clear({ gte: key, lt: Uint8Array.of(2) })]
     expect(await outcome(Promise.all(writes).then(() => undefined))).toBe('done')
@@ -96,7 +96,7 @@ describe('a store that waits for space', () => {
     expect(fullness).toEqual([true, false])
   })
 
-  test('hands every other error on, and tries nothing again', async () => {
+  test('passes other errors through without retrying', async () => {
     for (const code of ['STORE_FAILED', 'STORE_CORRUPT', 'CLOSED'] as const) {
       store.calls.length = 0
       store.failures = [code]
@@ -108,7 +108,7 @@ describe('a store that waits for space', () => {
     expect([patient.writesWait?.code, fullness]).toEqual([undefined, [true, false]])
   })
 
-  test('reads again when there was no file descriptor to read with, and opens nothing again for it', async () => {
+  test('retries reads and resumes cursors without reopening the store', async () => {
     await store.write(
       [1, 2, 3].map(n => ({ type: 'put', key: Uint8Array.of(n), value: key })),
       { sync: true },
@@ -134,7 +134,7 @@ describe('a store that waits for space', () => {
     expect([await last, clock.pending]).toEqual([[key], 0])
   })
 
-  test('says so when what it waits for has become another thing', async () => {
+  test('reports when the cause of the wait changes', async () => {
     const reasons: Array<string | undefined> = []
     patient = new RetryingStore(store, clock, 1000, why => reasons.push(why?.code))
     store.failures = ['STORE_FULL', 'STORE_FULL', 'STORE_UNREACHABLE', 'STORE_UNREACHABLE', 'STORE_FULL']
@@ -142,7 +142,7 @@ describe('a store that waits for space', () => {
     expect(reasons).toEqual(['STORE_FULL', 'STORE_UNREACHABLE', 'STORE_FULL', undefined])
   })
 
-  test('says once that it waits while it opens again and again, and refuses the same still', async () => {
+  test('reports one outage while reopening succeeds but writes keep failing', async () => {
     const write = store.write.bind(store)
     let isRefused = true
     store.write = async (ops, options) => {
@@ -151,7 +151,7 @@ describe('a store that waits for space', () => {
     }
     const written = patient.write([{ type: 'put', key, value: key }], true)
     await clock.advanceBy(5000)
-    // Reads go on.
+    // Reads still work.
     expect(await patient.getMany([key])).toEqual([undefined])
     expect([store.calls.filter(call => call === 'reopen').length, fullness]).toEqual([5, [true]])
     isRefused = false
@@ -167,7 +167,7 @@ describe('a store that waits for space', () => {
     expect(store.calls).toEqual(['write'])
   })
 
-  test('waits no longer once it is stopped, and leaves no timer behind', async () => {
+  test('stop rejects waiting writes and leaves no timer', async () => {
     store.failures = ['STORE_FULL', 'STORE_FULL']
     const written = patient.write([], true).catch(({ code }: CarillonError) => code)
     await clock.advanceBy(10)
@@ -176,7 +176,7 @@ describe('a store that waits for space', () => {
     expect(await written).toBe('STORE_FULL')
     expect([patient.writesWait?.code, clock.pending]).toEqual([undefined, 0])
     expect(store.calls).toEqual(['write'])
-    // Nor does it begin another wait.
+    // Later failures are not retried either.
     expect(await patient.write([], true).catch(({ code }: CarillonError) => code)).toBe('STORE_FULL')
     expect([patient.writesWait?.code, clock.pending]).toEqual([undefined, 0])
   })

@@ -1,4 +1,4 @@
-/** What the life of runs and the calls of users do to records of a task store, in small: for tests that have none of them. */
+/** Applies simplified run lifecycle steps and API calls to a task store, for tests without an engine. */
 
 import { NEVER, Run, TaskRecord } from '../../../src/model/task/record.ts'
 import { isRunEnd, type RunEnd } from '../../../src/model/task/states.ts'
@@ -43,12 +43,12 @@ export class Rooms {
   readonly #bed: StoreBed
   #instant: number
   #hlc = 0
-  /** The next requestId. */
+  /** The next request number. */
   requests: number
   /** Runs that were started and not written yet. */
   readonly #started = new Set<Run>()
 
-  /** `seat`: of several that write, which one: their instants and requestIds differ. */
+  /** `seat` offsets timestamps and request numbers, so that several writers do not collide. */
   constructor(bed: StoreBed, seat = 0) {
     this.#bed = bed
     this.#instant = 1_000_000 + seat
@@ -60,13 +60,13 @@ export class Rooms {
     return record instanceof TaskRecord ? record : undefined
   }
 
-  /** True if the record says something that no change has said. */
+  /** Whether the record has state that is not journaled yet. */
   isAhead(id: string): boolean {
     const runs = this.record(id)?.runs ?? []
     return runs.some(run => run.n === 0 || (this.#started.has(run) && run.state === 'running'))
   }
 
-  /** Writes what no change has said yet. */
+  /** Journals the record's pending state. */
   writeAll(id: string): void {
     const record = this.record(id)
     if (record === undefined || !this.isAhead(id)) return
@@ -75,12 +75,12 @@ export class Rooms {
     this.#bed.tasks.updated(record, { times: true, runs })
   }
 
-  /** After a crash nothing is under way. */
+  /** Clears the active attempts after a crash. */
   restarted(): void {
     this.#started.clear()
   }
 
-  /** `pick`: which of the open runs, where there are several. */
+  /** Applies one operation. `pick` selects among several open runs. */
   carryOut(verb: Verb, id: string, recurring: boolean, pick: number): void {
     const { tasks } = this.#bed
     const record = this.record(id)
@@ -128,7 +128,7 @@ export class Rooms {
     else if (verb === 'drop' && isOver(record)) tasks.updated(record, { dropped: true })
   }
 
-  /** A follow-up that waits in the range of its run; asked for again, it is acknowledged where it belongs. */
+  /** Adds a follow-up to the outbox of `range`. If it is already there, removes it as delivered. */
   followUp(range: number, id: string): void {
     const { tasks } = this.#bed
     const waiting = [...tasks.outboxOf(range)].find(each => each.id === id)

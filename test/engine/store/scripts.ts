@@ -1,4 +1,4 @@
-/** Whole lives of a store in a few lines each, for tests that go through all of their writes. */
+/** Short store workloads for tests that inject a fault at every write. */
 
 import type { Judge } from './judge.ts'
 import type { StoreBed } from './test-bed.ts'
@@ -6,10 +6,13 @@ import type { StoreBed } from './test-bed.ts'
 /** The ids that the scripts use. */
 export const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
 
-/** Each line is a turn: what is done to which ids, then what the turn ends with. */
+/** The actions of one turn, and how the turn ends. */
 export type Turn = readonly [acts: string, end: 'flush' | 'sync' | 'settle']
 
-/** An act is a verb and an id: +a schedules, *a schedules a recurring task, >a begins a run, and so on. */
+/**
+ * Runs a script. Each action is a symbol and a task ID: `+` schedules, `*` schedules a recurring task, `>` starts a
+ * run, `.` completes, `!` fails, `?` retries, `=` toggles pause and `-` cancels.
+ */
 export async function carryOut(bed: StoreBed, judge: Judge, turns: readonly Turn[]): Promise<void> {
   for (const [acts, end] of turns) {
     for (const [verb, id] of acts.split(' ').map(act => [act[0], act.slice(1)] as const)) {
@@ -31,12 +34,12 @@ export async function carryOut(bed: StoreBed, judge: Judge, turns: readonly Turn
 }
 
 export const SCRIPTS: Record<string, readonly Turn[]> = {
-  'puts in the journal alone': [
+  'changes that stay in the journal': [
     ['+a', 'sync'],
     ['>a +b', 'sync'],
     ['.a', 'sync'],
   ],
-  'most tasks die young': [
+  'mostly short-lived tasks': [
     ['+a +b +c', 'sync'],
     ['>a >b >c', 'flush'],
     ['.a .b +d', 'sync'],
@@ -44,7 +47,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['.d +e', 'settle'],
     ['>e', 'sync'],
   ],
-  'a spill to the index, and changes while it is under way': [
+  'changes during an index flush': [
     ['+a +b +c +d', 'sync'],
     ['=a +e +f', 'flush'],
     ['>b +g', 'flush'],
@@ -53,7 +56,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['=d .c', 'settle'],
     ['+a +b', 'settle'],
   ],
-  'ends of tasks that the index has': [
+  'indexed tasks finish': [
     ['+a +b *c *d +e +f', 'settle'],
     ['>a >b >c >d', 'settle'],
     ['.a .b', 'flush'],
@@ -61,7 +64,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['+a >c', 'flush'],
     ['.c -e -f', 'settle'],
   ],
-  'a task that the index has is replaced, and ends': [
+  'an indexed task is replaced and finishes': [
     ['+a', 'settle'],
     ['+a +b', 'flush'],
     ['+c +d =b =c', 'flush'],
@@ -69,7 +72,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['.a =d =b', 'flush'],
     ['+e +f =e', 'settle'],
   ],
-  'recurring tasks, whose oldest kept runs go': [
+  'recurring tasks evict their oldest runs': [
     ['*a *b', 'sync'],
     ['>a >b', 'flush'],
     ['.a .b >a', 'settle'],
@@ -81,7 +84,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['>a', 'sync'],
     ['.a', 'settle'],
   ],
-  'trace 10: one id lives again and again': [
+  'one ID is recreated repeatedly': [
     ['+a +b', 'sync'],
     ['>a', 'sync'],
     ['.a +b', 'settle'],
@@ -95,13 +98,13 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['.a', 'settle'],
     ['+a', 'flush'],
   ],
-  'trace 10: a dead task is made again while its segment is spilled': [
+  'a dead task is recreated while its segment is flushed': [
     ['+b +a =a =a =a', 'flush'],
     ['>b', 'flush'],
     ['!b +b', 'flush'],
     ['=a', 'settle'],
   ],
-  'trace 23: newer state over older segments': [
+  'newer state over older segments': [
     ['+a +b', 'flush'],
     ['=a =b >a', 'flush'],
     ['=a ?a +c', 'flush'],

@@ -1,4 +1,4 @@
-/** A snapshot is compared with a copy of a plain map, while random writes and spills continue. */
+/** Compares a snapshot with a copy of a plain map while random writes and index flushes continue. */
 
 import { expect, test } from 'vitest'
 import { utf8Of } from '../../../src/lib/bytes.ts'

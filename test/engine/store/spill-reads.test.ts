@@ -1,4 +1,4 @@
-/** What a long spill and a long journal make wait: over a database each takes seconds. */
+/** Tests reads and replay during a large index flush, which can take seconds on a database. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { META_KEY } from '../../../src/engine/store/keys.ts'
@@ -28,7 +28,7 @@ async function replace(n: number): Promise<void> {
   judge.create(idOf(n), record, { payload: '"replaced"' })
 }
 
-/** Counts the chunks of spills from now on, and the segments that they have ended. */
+/** Starts counting flushed chunks and completed segments. */
 function spilled(): { chunks: number; segments: number } {
   const counts = { chunks: 0, segments: 0 }
   bed.onWrite = (_, sync, ops) => {
@@ -38,7 +38,7 @@ function spilled(): { chunks: number; segments: number } {
   return counts
 }
 
-test('neither a call nor the due loader waits for a whole segment', async () => {
+test('neither a call nor the due loader waits for a whole segment to flush', async () => {
   create(0, SEGMENT)
   await bed.settle()
   const counts = spilled()
@@ -51,7 +51,7 @@ test('neither a call nor the due loader waits for a whole segment', async () => 
   expect(counts.chunks).toBeLessThan(3)
 })
 
-test('a read does not count if its record was changed, spilled and let go meanwhile', async () => {
+test('a stale read is discarded if its record was changed, flushed and evicted meanwhile', async () => {
   create(0, SEGMENT)
   await bed.settle()
   const { store } = bed
@@ -66,7 +66,7 @@ test('a read does not count if its record was changed, spilled and let go meanwh
   const slow = bed.tasks.load([idOf(7)])
   const counts = spilled()
   create(SEGMENT, SEGMENT - 1)
-  // The latest change is spilled first.
+  // The latest change is flushed first.
   await replace(7)
   bed.tasks.flush()
   await bed.clock.runUntil(() => counts.chunks === 3, 1000)
@@ -75,23 +75,20 @@ test('a read does not count if its record was changed, spilled and let go meanwh
   expect((await bed.run(slow))[0]?.rev).toBe(2)
 })
 
-test.each([0, 2])(
-  'a replay finds the records that %i chunks of a spill have left, and those of before',
-  async chunks => {
-    create(0, SEGMENT)
-    await bed.settle()
-    const counts = spilled()
-    for (const n of [0, 1500, SEGMENT - 1]) await replace(n)
-    create(SEGMENT, chunks === 0 ? 1000 : SEGMENT)
-    bed.tasks.flush()
-    await bed.drain()
-    await bed.clock.runUntil(() => counts.chunks >= chunks, 1000)
-    bed.crash({ powerCut: false })
-    await bed.open()
-    const records = await bed.run(bed.tasks.load([0, 1, 1500, SEGMENT - 1, SEGMENT, SEGMENT + 999].map(idOf)))
-    expect(records.map(record => record?.rev)).toEqual([2, 1, 2, 2, 1, 1])
-    await bed.settle()
-    // A record whose entry in the index was not found would have left its due key of before.
-    expect(await bed.dump('d')).toHaveLength((await bed.dump('t')).length)
-  },
-)
+test.each([0, 2])('replay finds all indexed records after a crash %i chunks into a flush', async chunks => {
+  create(0, SEGMENT)
+  await bed.settle()
+  const counts = spilled()
+  for (const n of [0, 1500, SEGMENT - 1]) await replace(n)
+  create(SEGMENT, chunks === 0 ? 1000 : SEGMENT)
+  bed.tasks.flush()
+  await bed.drain()
+  await bed.clock.runUntil(() => counts.chunks >= chunks, 1000)
+  bed.crash({ powerCut: false })
+  await bed.open()
+  const records = await bed.run(bed.tasks.load([0, 1, 1500, SEGMENT - 1, SEGMENT, SEGMENT + 999].map(idOf)))
+  expect(records.map(record => record?.rev)).toEqual([2, 1, 2, 2, 1, 1])
+  await bed.settle()
+  // If replay had missed an index entry, the record's old due key would remain.
+  expect(await bed.dump('d')).toHaveLength((await bed.dump('t')).length)
+})

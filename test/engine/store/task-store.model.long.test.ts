@@ -1,6 +1,6 @@
 /**
- * The task store against a list of what was done (judge.ts): random lives of a few ids, with crashes at any instant,
- * unsynced writes lost or torn, and segments so small that spills are always under way.
+ * Model-based test of the task store. Random operations are interleaved with crashes that lose or tear
+ * unsynced writes. Tiny segments keep index flushes in flight.
  */
 
 import fc from 'fast-check'
@@ -116,7 +116,7 @@ function act(bed: StoreBed, judge: Judge, type: string, record: TaskRecord): voi
 }
 
 describe('a task store that crashes', () => {
-  test('has all that was acknowledged, and of the rest a first part, whatever was done', async () => {
+  test('recovers a prefix of any operation sequence, including everything acknowledged', async () => {
     const seen = { cut: 0, lost: 0, spilled: 0, restarts: 0, ended: 0 }
     await fc.assert(
       fc.asyncProperty(
@@ -138,7 +138,7 @@ describe('a task store that crashes', () => {
       ),
       { seed: 20_251_124, numRuns: 1000 },
     )
-    // It did test what it says.
+    // Check that every situation was exercised.
     expect(Math.min(...Object.values(seen))).toBeGreaterThan(10)
   })
 })

@@ -1,6 +1,6 @@
 /**
- * A task store on a simulated disk, life after life, and by hand: its user opens runs, ends them, ends turns and
- * crashes it. Segments are tiny, so that a few dozen changes go all the way to the index.
+ * A task store fixture on a simulated disk. The test drives its turns, crashes and restarts. Segments are tiny, so a
+ * few changes are enough to reach the index.
  */
 
 import { SeededRandom } from '../../../sim/seeded-random.ts'
@@ -51,7 +51,7 @@ export interface DefinitionOptions {
   readonly recurring?: boolean
   readonly payload?: string
   readonly name?: string
-  /** A library made the id. */
+  /** Whether the ID was generated instead of chosen by the user. */
   readonly isGenerated?: boolean
 }
 
@@ -59,7 +59,7 @@ export function definition(id: string, options: DefinitionOptions = {}): Definit
   const { at = 2e12, n = 0, madeAt = 1000, recurring = false, payload = '{"a":1}', name = 'mail' } = options
   const { isGenerated = false } = options
   const out = new ByteWriter()
-  // Written by hand, as the other side of the channel does it: format, flags, madeAt, caller, n, id, name.
+  // Encode the definition as the application thread does: format, flags, madeAt, caller, n, id, name.
   out.u8(1)
   out.u8((isGenerated ? 1 : 0) | (recurring ? 2 : 0) | 32)
   out.f64(madeAt)
@@ -75,10 +75,10 @@ export function definition(id: string, options: DefinitionOptions = {}): Definit
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** The process died while somebody waited for it. */
+/** Thrown when the simulated process crashes during an awaited operation. */
 export class Crashed extends Error {}
 
-/** Sees every call that changes the disk, before it is made; what it returns is called instead. */
+/** Called before every operation that modifies the disk. */
 export type WriteHook = (call: 'write' | 'clear', sync: boolean, ops: readonly StoreOp[]) => void
 
 export class StoreBed {
@@ -89,20 +89,20 @@ export class StoreBed {
   store!: SimulatedStore
   tasks!: TaskStore<Run>
   started!: Started
-  /** Told by the store of this life. */
+  /** Failures that the store has reported since it was last opened. */
   failures: CarillonError[] = []
   fullness: boolean[] = []
   evicted: string[] = []
-  /** The last change of another store, or copied record. */
+  /** The result of applying the latest remote change or copied record. */
   applied: Applied<Run> | undefined
   evictedDead: string[] = []
-  /** Changes that were deferred and can't be read: range and n. */
+  /** Unreadable deferred changes, as range and sequence number. */
   readonly spoiled: string[] = []
   holds: (record: TaskRecord) => boolean = () => false
   onWrite: WriteHook = () => undefined
-  /** Of a mesh: what replication would have of the ranges. */
+  /** The range states that replication would hold in a mesh. */
   states = new RangeStates()
-  /** Of a mesh: called with each change of this store's own. */
+  /** Called with each local change of a replicated store. */
   wrote: (...change: [range: number, ...Parameters<RangeSink['wrote']>, dot: Dot]) => void = () => undefined
   #life = 0
   #alive = false
@@ -113,7 +113,7 @@ export class StoreBed {
     this.disk = new SimulatedDisk({ clock: this.clock, random: this.random.fork('disk') })
   }
 
-  /** A new process on the disk. */
+  /** Opens the disk as a new process. */
   async open(options: Partial<TaskStoreOptions> = {}): Promise<Started> {
     const life = ++this.#life
     this.#alive = true
@@ -157,7 +157,7 @@ export class StoreBed {
     return this.started
   }
 
-  /** What replication does, in small: it counts the changes of each range under the first actor. */
+  /** Attaches a replication stub that numbers the local changes of each range. */
   #attach(tasks: TaskStore<Run>): void {
     this.states = new RangeStates(this.started.states)
     const actors = new Map<number, number>()
@@ -182,18 +182,18 @@ export class StoreBed {
     }
   }
 
-  /** Of a mesh: no other store keeps its ranges. */
+  /** Whether this store is the only replica of its ranges. */
   isUnshared = false
 
-  /** Of a mesh: the range is written under another actor from here on. */
+  /** Makes later changes of the range use a new actor. */
   freshActor: (range: number) => void = () => undefined
 
-  /** False from a crash on, until it is opened again. */
+  /** Whether the store is open and has not crashed. */
   get isAlive(): boolean {
     return this.#alive
   }
 
-  /** The process dies; nothing of it is heard again. */
+  /** Crashes the process and ignores its later callbacks. */
   crash(options: CrashOptions = {}): void {
     this.#life++
     this.#alive = false
@@ -206,7 +206,7 @@ export class StoreBed {
     this.#alive = false
   }
 
-  /** Turns the clock until the promise is settled; a minute is more than anything here may take. */
+  /** Advances the clock until the promise settles. Throws after one virtual minute. */
   async run<T>(promise: Promise<T>): Promise<T> {
     let settled = false
     const settle = (): void => {
@@ -221,7 +221,7 @@ export class StoreBed {
     return promise
   }
 
-  /** Ends the turn, and waits until everything is synced, and all that can be spilled is. */
+  /** Ends the turn and waits for the journal sync and any index flush. */
   async settle(): Promise<void> {
     const life = this.#life
     this.tasks.flush()
@@ -230,7 +230,7 @@ export class StoreBed {
     if (life !== this.#life) throw new Crashed()
   }
 
-  /** Waits until everything is synced, for space on the disk too. */
+  /** Waits until the journal is synced, even if the disk is temporarily full. */
   async drain(): Promise<void> {
     for (;;) {
       try {
@@ -241,7 +241,7 @@ export class StoreBed {
     }
   }
 
-  /** The values on the disk under a letter, by key. */
+  /** Returns the disk entries with this key prefix, in key order. */
   async dump(letter: Parameters<typeof allOf>[0]): Promise<Array<[Uint8Array, Uint8Array]>> {
     const snapshot = this.disk.snapshot()
     const { gte, lt } = allOf(letter)
@@ -251,7 +251,7 @@ export class StoreBed {
     return entries.map(([key, value]) => [Buffer.from(key, 'latin1'), value])
   }
 
-  /** Overwrites a value of the disk while no process has it. */
+  /** Overwrites or deletes a value on disk while the store is closed. */
   async overwrite(key: Uint8Array, value: Uint8Array | undefined): Promise<void> {
     this.#alive = true
     const store = new SimulatedStore(this.disk)

@@ -1,6 +1,6 @@
 /**
- * Journals whose bytes are not what was written: cut short, with a flipped bit, missing, or in another's place. A replay
- * says so, or cuts a torn end off; it never makes a record of them that was not.
+ * Tests truncated, bit-flipped, missing and misplaced journal blobs. Replay must report the corruption or discard a
+ * torn tail. It must never invent a record.
  */
 
 import { beforeAll, describe, expect, test } from 'vitest'
@@ -36,10 +36,10 @@ type Change = (out: ByteWriter) => void
 const BY_FIRST = { actor: 0, actors: BY_NUMBER }
 const make = (_: TaskRecord, instant: number, manual: boolean): Run => new Run(instant, manual)
 
-describe('a journal that is not as it was written', () => {
+describe('a corrupt journal', () => {
   let identity: Identity
   let store: MemoryStore
-  /** Four commits: +a +b, then a paused and +c, then a run of b, then +d and c paused. */
+  /** Four commits: create a and b, pause a and create c, start b, create d and pause c. */
   let blobs: Uint8Array[]
 
   beforeAll(async () => {
@@ -92,7 +92,7 @@ describe('a journal that is not as it was written', () => {
     return Uint8Array.from(sealBlob(out, seq, actor))
   }
 
-  /** Replays these blobs, from number 1 on; undefined is a missing one. */
+  /** Replays the blobs, numbered from 1. An undefined element is a missing blob. */
   async function replayed(journal: ReadonlyArray<Uint8Array | undefined>, repair = false): Promise<Outcome> {
     await store.clear({ gte: journalKey(0), lt: journalKey(99) })
     for (const [at, value] of journal.entries())
@@ -112,7 +112,7 @@ describe('a journal that is not as it was written', () => {
     return [...records.values()].map(record => JSON.stringify(shown(record))).sort()
   }
 
-  /** Every way to cut the bytes short, and every single bit flipped. */
+  /** Yields every truncation, every single-bit flip and one extension of the bytes. */
   function* spoilt(bytes: Uint8Array): Generator<[how: string, bytes: Uint8Array]> {
     for (let length = 0; length < bytes.length; length++) yield [`${length} bytes`, bytes.slice(0, length)]
     for (let bit = 0; bit < bytes.length * 8; bit++) {
@@ -123,7 +123,7 @@ describe('a journal that is not as it was written', () => {
     yield ['one byte more', Uint8Array.from([...bytes, 0])]
   }
 
-  test('a last blob that is cut short or flipped anywhere is cut, and its number is used again', async () => {
+  test('a damaged last blob is discarded and its sequence number is reused', async () => {
     const before = texts(await replayed(blobs.slice(0, 3)))
     expect(before.length).toBe(3)
     for (const [how, bytes] of spoilt(blobs[3] as Uint8Array)) {
@@ -133,7 +133,7 @@ describe('a journal that is not as it was written', () => {
     }
   })
 
-  test('one before the last that is cut short or flipped anywhere stops the start, and nothing is touched', async () => {
+  test('a damaged earlier blob fails startup and is left unchanged', async () => {
     for (const at of [0, 1, 2]) {
       for (const [how, bytes] of spoilt(blobs[at] as Uint8Array)) {
         const journal = blobs.with(at, bytes)
@@ -145,7 +145,7 @@ describe('a journal that is not as it was written', () => {
     }
   })
 
-  test('a repair sets it aside, and makes of the rest what it can', async () => {
+  test('repair saves a copy of the damaged blob and replays the rest', async () => {
     const broken = (blobs[1] as Uint8Array).slice(0, 30)
     const found = await replayed(blobs.with(1, broken), true)
     expect(found.cut).toEqual([2])
@@ -157,7 +157,7 @@ describe('a journal that is not as it was written', () => {
     ])
   })
 
-  test('a missing blob stops the start unless it is a repair; so does one in the place of another', async () => {
+  test('a missing or misplaced blob fails startup, and repair skips a missing one', async () => {
     for (const at of [0, 1, 2]) {
       const message = `Writes ${at + 1} to ${at + 1} in the write-ahead log are missing`
       const missing = [...blobs.slice(0, at), undefined, ...blobs.slice(at + 1)]
@@ -172,7 +172,7 @@ describe('a journal that is not as it was written', () => {
     await expect(replayed([...blobs, blobs[0]])).rejects.toMatchObject({ code: 'STORE_CORRUPT' })
   })
 
-  test('a last blob that is whole is never taken for torn, whatever it says', async () => {
+  test('an invalid last blob with a correct checksum is not treated as torn', async () => {
     const start = blobs.slice(0, 3)
     const stranger = { ...identity.actor, startId: new Uint8Array(8) }
     const create = creationOf(new TaskRecord('e', 0, 1000, true, definition('e')))
@@ -192,7 +192,7 @@ describe('a journal that is not as it was written', () => {
     }
   })
 
-  test('a broken record of the index stops the start, and costs the blob that changes it nothing', async () => {
+  test('a corrupt index record fails startup without discarding its journal blob', async () => {
     const found = await replayed(blobs)
     const record = found.records.get('c') as TaskRecord
     const key = taskKey(0, 'c')
@@ -209,7 +209,7 @@ describe('a journal that is not as it was written', () => {
     await store.write([{ type: 'del', key }], { sync: true })
   })
 
-  test('a blob says what was written to it', () => {
+  test("a blob's header and entry kinds round-trip", () => {
     const blob = openBlob(blobs[1] as Uint8Array)
     expect([blob.seq, blob.boot, [...blob.entries()].map(entry => entry.kind)]).toEqual([2, 1, [1, 1]])
     expect(Buffer.from(blob.store)).toEqual(Buffer.from(identity.actor.store))

@@ -10,7 +10,7 @@ import { Judge } from './judge.ts'
 import { carryOut, IDS } from './scripts.ts'
 import { CALLER, Crashed, OPTIONS, StoreBed } from './test-bed.ts'
 
-describe('traces that concern the store', () => {
+describe('store regression scenarios', () => {
   let bed: StoreBed
   let judge: Judge
 
@@ -30,7 +30,7 @@ describe('traces that concern the store', () => {
     return (await bed.run(bed.tasks.load([id])))[0]?.life
   }
 
-  test('trace 10: an id that ended is created again, and the end of its first life does not swallow it', async () => {
+  test("a recreated task survives the replay of its previous generation's completion", async () => {
     await carryOut(bed, judge, [
       ['+a', 'sync'],
       ['>a', 'sync'],
@@ -44,7 +44,7 @@ describe('traces that concern the store', () => {
     expect(await lifeOf('a')).toBeDefined()
   })
 
-  test('trace 10: a clock that went back gives no life twice, also if only the index knows the last one', async () => {
+  test('generations increase after the clock is set back, even if the last one is only in the index', async () => {
     await carryOut(bed, judge, [['+a', 'sync']])
     const first = (await lifeOf('a')) ?? Number.NaN
     await carryOut(bed, judge, [
@@ -63,8 +63,8 @@ describe('traces that concern the store', () => {
     expect(await lifeOf('a')).toBe(first + 1)
   })
 
-  test('trace 10: a life whose start is no longer in the journal ends: the one before does not come back', async () => {
-    // The first life is in the index.
+  test('ending a generation whose creation has left the journal does not revive the previous one', async () => {
+    // The first generation is in the index.
     await carryOut(bed, judge, [
       ['+a', 'settle'],
       ['>a', 'settle'],
@@ -73,7 +73,7 @@ describe('traces that concern the store', () => {
     await restart()
     await bed.settle()
     expect((await bed.dump('t')).length).toBe(1)
-    // The second begins in one segment, and ends in the next, while the first is not spilled yet.
+    // The second generation starts in one segment and ends in the next, before the earlier segment is flushed.
     bed.disk.full(false)
     const spills: string[] = []
     bed.onWrite = (call, sync) => {
@@ -96,7 +96,7 @@ describe('traces that concern the store', () => {
     expect((await bed.dump('t')).map(([key]) => Buffer.from(key).toString('latin1')).join()).not.toMatch(/a$/)
   })
 
-  test('trace 11: a request is known after its task is done and dropped, also after restarts and spills', async () => {
+  test('a request is remembered after its task is dropped, across restarts and flushes', async () => {
     await carryOut(bed, judge, [
       ['+a', 'sync'],
       ['>a', 'sync'],
@@ -112,17 +112,17 @@ describe('traces that concern the store', () => {
     expect([knows() !== undefined, await lifeOf('a')]).toEqual([true, undefined])
   })
 
-  test('trace 11: a request that was lost with the crash is not known: its retry is carried out', async () => {
+  test('a request lost in a crash is not treated as a duplicate', async () => {
     judge.create('a', undefined)
     expect(bed.tasks.requests.find(CALLER, 0, bed.clock.now(), bed.clock.now())).toBeDefined()
     await restart()
     expect(bed.tasks.requests.find(CALLER, 0, bed.clock.now(), bed.clock.now())).toBeUndefined()
   })
 
-  test('trace 11: the index knows no request, and no end, before the journal has it', async () => {
+  test('requests and outcomes never reach the index before the journal', async () => {
     let chunks = 0
     bed.onWrite = (call, sync) => {
-      // While the records are written a task is made and another ends, and nobody ends the turn.
+      // During the flush, create one task and cancel another without ending the turn.
       if (call === 'write' && !sync && chunks++ === 0) {
         judge.create('f', undefined)
         const [record] = bed.tasks.records()
@@ -138,7 +138,7 @@ describe('traces that concern the store', () => {
     expect(await lifeOf('f')).toBeDefined()
   })
 
-  test('trace 11: the answer to another call comes back with its request', async () => {
+  test('a stored response is recovered with its request', async () => {
     await carryOut(bed, judge, [['+a', 'sync']])
     const [record] = (await bed.run(bed.tasks.load(['a']))) as [TaskRecord<Run>]
     const request = { caller: CALLER, n: 7, answer: '{"id":"a"}' }
@@ -153,8 +153,8 @@ describe('traces that concern the store', () => {
     })
   })
 
-  test('trace 22: a record that is due in the window of a cursor is read by it, or stays in memory', async () => {
-    // At any instant of a spill: raise the horizon, wait for the batch under way, open the cursor.
+  test('a record due within the load window is read by the cursor or stays in memory', async () => {
+    // At each step of a flush, raise the horizon, wait for the in-flight batch and open the cursor.
     for (let steps = 0; steps < 60; steps++) {
       const each = new StoreBed({}, steps)
       await each.open()
@@ -179,13 +179,13 @@ describe('traces that concern the store', () => {
     }
   })
 
-  test('trace 23: a crash between spill and drop replays no old segment over newer state', async () => {
+  test('a crash between flush and segment deletion does not replay old changes over newer state', async () => {
     await carryOut(bed, judge, [['+a +b', 'sync']])
     const left: number[] = []
     bed.onWrite = call => {
       if (call === 'clear') bed.crash()
     }
-    // The segment is closed, spilled, and its blobs are about to be deleted.
+    // The crash happens after the segment is flushed and before its blobs are deleted.
     await expect(
       carryOut(bed, judge, [
         ['=a =a =a', 'sync'],
@@ -198,12 +198,12 @@ describe('traces that concern the store', () => {
     await bed.open()
     await judge.restarted()
     expect((await bed.run(bed.tasks.load(['a'])))[0]?.pausedVersion?.rev).toBe(4)
-    // The start itself deletes what no longer counts.
+    // Startup deletes the obsolete blobs.
     await bed.settle()
     expect(left[0]).toBeGreaterThan((await bed.dump('j')).length)
   })
 
-  test('trace 23: what neither the journal nor the index has is said, not guessed', async () => {
+  test('an update to a record missing from both journal and index is reported as corruption', async () => {
     await carryOut(bed, judge, [
       ['+a +b', 'settle'],
       ['=a =b =a', 'settle'],
@@ -223,7 +223,7 @@ describe('traces that concern the store', () => {
   })
 
   test.each([{ isInDatabase: true }, { journal: { ...OPTIONS.journal, durability: 'interval' as const } }])(
-    'a store that was written on behind a gap goes on with what it has, and says so: %j',
+    'a store with a journal gap opens and reports the loss once: %j',
     async options => {
       await carryOut(bed, judge, [
         ['+a', 'sync'],
@@ -255,8 +255,8 @@ describe('traces that concern the store', () => {
   )
 })
 
-describe('the requests that are remembered', () => {
-  test('are forgotten below the mark and beyond the window, and then refused', () => {
+describe('the request log', () => {
+  test('rejects requests below the mark or outside the window with TOO_OLD', () => {
     const log = new RequestLog(1000)
     const code = (n: number, madeAt: number, now: number): string => {
       try {
@@ -288,17 +288,17 @@ describe('the requests that are remembered', () => {
       'new',
       'known',
     ])
-    // Made before the window: nobody can tell whether it was carried out.
+    // The log cannot know whether a request from before the window was executed.
     expect(code(50, 400, 1500)).toBe('TOO_OLD')
     expect(OPTIONS.requestWindowMs).toBeGreaterThan(1000)
   })
 
-  test('of very many callers only those are kept that have requests', () => {
+  test('drops callers without retained requests when there are too many', () => {
     for (const log of [new RequestLog(1000), new MeshRequests(1000)]) {
       for (let i = 0; i < 10_001; i++) log.add(i.toString(16).padStart(16, '0'), 0, 0, 100, 'x')
       log.add(CALLER, 0, 0, 1000, 'x')
       log.sweep(1500)
-      // That it was forgotten is forgotten too.
+      // A dropped caller's request looks new instead of TOO_OLD.
       expect(log.find('0000000000000000', 0, 1500, 1500)).toBeUndefined()
       expect(log.find(CALLER, 0, 1500, 1500)).toMatchObject({ answer: 'x' })
     }

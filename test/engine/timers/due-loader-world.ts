@@ -1,6 +1,6 @@
 /**
- * A task store in small for tests of the due loader: records, a due index with snapshots, spills and loads that take a
- * while, a queue with limited room. The loader in it is the real one.
+ * Runs the real due loader against a fake task store with slow flushes and loads, snapshot cursors and a bounded run
+ * queue.
  */
 
 import { expect } from 'vitest'
@@ -18,10 +18,10 @@ export const RANGES = 2
 interface Held {
   readonly record: TaskRecord
   inMemory: boolean
-  /** Its latest state is not in the index. */
+  /** Whether the record has changes that are not in the index. */
   dirty: boolean
   fired: boolean
-  /** Due, and without room: it may leave. */
+  /** Whether the record may be evicted because it is due and the queue is full. */
   leaving: boolean
   passedOver: boolean
 }
@@ -30,7 +30,7 @@ export class World implements DueLoaderStore<Run> {
   readonly clock = new VirtualClock({ wallMs: 0 })
   readonly held = new Map<string, Held>()
   readonly dueLoader: DueLoader<Run>
-  /** Key as hex -> key; a hint that may be stale. */
+  /** The due keys, by their hex encoding. Entries may be stale. */
   #index = new Map<string, Uint8Array>()
   #spill: Promise<void> | undefined
   #delays: readonly number[]
@@ -54,7 +54,7 @@ export class World implements DueLoaderStore<Run> {
     this.dueLoader.start(RANGES)
   }
 
-  // --- what the loader asks for
+  // The store interface that the loader uses
 
   readonly nextDue = new NextDue()
 
@@ -102,9 +102,9 @@ export class World implements DueLoaderStore<Run> {
     this.dueLoader.passedOver(range, indexedDue, id)
   }
 
-  // --- what happens
+  // Test operations
 
-  /** A new task, or another instant of one that waits. */
+  /** Creates or reschedules a task to be due in `due` ms. */
   set(id: string, range: number, due: number): void {
     const at = this.clock.now() + due
     const known = this.held.get(id)
@@ -126,11 +126,11 @@ export class World implements DueLoaderStore<Run> {
     this.#settle(known)
   }
 
-  /** The index gets what is dirty, a while later; then who is not held leaves memory. */
+  /** Flushes dirty records after a delay, then evicts those that are not needed in memory. */
   spill(): void {
     if (this.#spill !== undefined) return
     const chunk = [...this.held.values()].filter(each => each.dirty && !each.fired)
-    // What is written is the record as of now; who changes meanwhile is dirty again.
+    // Capture the current state. A record that changes during the flush becomes dirty again.
     const states = chunk.map(({ record }) => ({ before: record.indexedDue, due: record.dueAt }))
     for (const each of chunk) {
       each.dirty = false
@@ -154,7 +154,7 @@ export class World implements DueLoaderStore<Run> {
 
   #writing = new Set<Held>()
 
-  /** A wake-up: what is due fires as far as there is room, and the loader moves on. */
+  /** Fires due tasks while the queue has room, then advances the loader. */
   wake(): void {
     for (const each of this.held.values()) if (each.inMemory) this.#settle(each)
     for (const each of this.held.values())
@@ -182,7 +182,7 @@ export class World implements DueLoaderStore<Run> {
     this.#index.delete(hex(dueKey(each.record.range, each.record.indexedDue || 0, each.record.id)))
   }
 
-  /** What must hold whenever no cursor is open. */
+  /** Checks that an idle loader has missed no record below its position. */
   check(): void {
     expect(this.error).toBeUndefined()
     if (this.running !== undefined) return
@@ -195,7 +195,7 @@ export class World implements DueLoaderStore<Run> {
     }
   }
 
-  /** With room and time enough, all have fired. */
+  /** Provides ample time and queue capacity, then asserts that every task has fired. */
   async drain(): Promise<void> {
     const left = (): string[] => [...this.held].filter(([, each]) => !each.fired).map(([id]) => id)
     for (let i = 0; i < 200 && left().length > 0; i++) {

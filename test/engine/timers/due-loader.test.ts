@@ -1,6 +1,6 @@
 /**
- * Whatever comes between what, each entry at or below the loader's position is in memory, or
- * was passed over for want of room; and once there is time and room, each has fired.
+ * Invariant: each entry at or below the loader's position is in memory or was evicted because the queue was full. Every
+ * entry eventually fires.
  */
 
 import fc from 'fast-check'
@@ -20,7 +20,7 @@ type Command =
   | { type: 'room'; count: number }
 
 const command: fc.Arbitrary<Command> = fc.oneof(
-  // Few instants, so that many tasks share one.
+  // Use few due times, so that many tasks share one.
   {
     weight: 6,
     arbitrary: fc.record({
@@ -43,7 +43,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
 
 const world = fc
   .tuple(
-    // With room for the first pages of all ranges these are read at once.
+    // The larger limit lets the loader read the first pages of all ranges concurrently.
     fc.oneof({ weight: 3, arbitrary: fc.integer({ min: 1, max: 20 }) }, fc.constant(32 * RANGES + 20)),
     fc.integer({ min: 1, max: 4 }),
     fc.constantFrom(0, 0, 1, 4),
@@ -65,7 +65,7 @@ async function run(made: World, commands: readonly Command[]): Promise<void> {
 }
 
 describe('the due loader', () => {
-  test('skips no entry, whatever the order of spills, loads, changes and limited room', async () => {
+  test('misses no entry for any order of flushes, loads, changes and queue capacity', async () => {
     await fc.assert(
       fc.asyncProperty(
         world,
@@ -78,12 +78,12 @@ describe('the due loader', () => {
     )
   })
 
-  test('a record that is spilled below the position while a cursor opens stays in memory', async () => {
+  test('keeps a record in memory that is flushed below the position while a cursor opens', async () => {
     const made = new World(100, 10, 100, [2])
     made.set('t0', 0, 50)
     made.spill()
     made.wake()
-    // The spill is under way, the position is raised, the cursor not yet open.
+    // The flush is in flight and the position has advanced, but the cursor is not open yet.
     expect(made.dueLoader.covers(0, 50, 't0')).toBe(true)
     await made.clock.advanceBy(30)
     expect(made.held.get('t0')).toMatchObject({ inMemory: true, dirty: false })
@@ -92,7 +92,7 @@ describe('the due loader', () => {
     expect(made.held.get('t0')?.fired).toBe(true)
   })
 
-  test('opens no cursor while a spill is under way', async () => {
+  test('opens no cursor during a flush', async () => {
     const made = new World(100, 10, 100, [7])
     made.set('t0', 0, 150)
     const open = made.dueCursor.bind(made)
@@ -109,7 +109,7 @@ describe('the due loader', () => {
     expect(openedAt[0]).toBe(7)
   })
 
-  test('what is due later than it looks ahead leaves memory, and comes back in time', async () => {
+  test('evicts tasks beyond the look-ahead window and reloads them in time', async () => {
     const made = new World(100, 10, 100, [1])
     for (let i = 0; i < 20; i++) made.set(`t${i}`, i % RANGES, 1000)
     made.spill()
@@ -126,7 +126,7 @@ describe('the due loader', () => {
     expect([...made.held.values()].every(each => each.fired)).toBe(true)
   })
 
-  test('leaves out ranges in which nothing is due, until something is', async () => {
+  test('skips a range until it has a task due', async () => {
     const made = new World(100, 10, 100, [1])
     made.set('t0', 0, 10_000)
     made.spill()
@@ -144,7 +144,7 @@ describe('the due loader', () => {
     }
     await pass(200)
     expect(await pass(5000)).toEqual([])
-    // What leaves memory meanwhile is found all the same.
+    // A task that is evicted in the meantime must still be found.
     made.set('t1', 1, 2000)
     made.spill()
     expect(await pass(1800)).toEqual([])
@@ -154,7 +154,7 @@ describe('the due loader', () => {
     expect(made.held.get('t1')?.fired).toBe(true)
   })
 
-  test('of many with one instant no more are loaded than there is room for, and all come', async () => {
+  test('loads all tasks with the same due time without exceeding the memory limit', async () => {
     const made = new World(5, 2, 1000, [1])
     for (let i = 0; i < 30; i++) made.set(`t${String(i).padStart(2, '0')}`, 0, 300)
     made.spill()
@@ -169,12 +169,12 @@ describe('the due loader', () => {
     expect([...made.held.values()].filter(each => each.fired)).toHaveLength(30)
   })
 
-  test('what was passed over at the very instant where the position stopped is read again', async () => {
+  test('rereads evicted tasks that are due exactly at its position', async () => {
     const made = new World(16, 4, 0, [1])
     for (let i = 0; i < 10; i++) made.set(`t${i}`, 0, 300)
     made.spill()
     await made.clock.advanceBy(210)
-    // The rest of the memory is taken by what the index does not have yet.
+    // Fill the rest of the memory with unflushed tasks.
     for (let i = 0; i < 12; i++) made.set(`u${i}`, 1, 100_000)
     made.wake()
     await made.clock.advanceBy(100)
@@ -193,7 +193,7 @@ describe('the due loader', () => {
     expect(fired).toEqual(expect.arrayContaining(['t0', 't1', 't2', 't3']))
   })
 
-  test('what was passed over comes back one by one as there is room for one', async () => {
+  test('reloads evicted tasks one at a time as queue slots become free', async () => {
     const made = new World(20, 1, 0, [1])
     for (let i = 0; i < 4; i++) made.set(`t${i}`, 0, 20 + i)
     made.spill()
@@ -213,7 +213,7 @@ describe('the due loader', () => {
     }
   })
 
-  test('what is passed over while another range is read again is read as well', async () => {
+  test('rereads a task that is evicted while another range is being reread', async () => {
     const asked: Array<{ range: number; from: Uint8Array }> = []
     let isAgain = false
     const dueLoader: DueLoader<Run> = new DueLoader(
@@ -251,7 +251,7 @@ describe('the due loader', () => {
     expect(Buffer.compare(asked[1]?.from as Uint8Array, dueKey(1, 10, 'early'))).toBeLessThanOrEqual(0)
   })
 
-  test('covers everything up to the position, by instant and then by id, and nothing that is never due', async () => {
+  test('covers only due times before its position', async () => {
     const made = new World(100, 10, 100, [0])
     expect(made.dueLoader.covers(0, 0, 'a')).toBe(false)
     made.wake()
@@ -262,7 +262,7 @@ describe('the due loader', () => {
     expect(made.dueLoader.covers(0, Number.POSITIVE_INFINITY, 'a')).toBe(false)
   })
 
-  test('a failure of the store reaches the caller, and what was not read is read by the next move', async () => {
+  test('propagates a store failure and reads the missed entries on the next advance', async () => {
     const made = new World(100, 10, 100, [1])
     made.set('t0', 0, 120)
     made.spill()
@@ -277,7 +277,7 @@ describe('the due loader', () => {
     await made.drain()
   })
 
-  test('after stop nothing begins, and what was under way has ended', async () => {
+  test('stop waits for the current load and prevents new ones', async () => {
     const made = new World(100, 10, 100, [5])
     made.set('t0', 0, 20)
     made.wake()

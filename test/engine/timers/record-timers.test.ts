@@ -5,12 +5,12 @@ import { GuardedClock } from '../../../src/engine/guarded-clock.ts'
 import { RecordTimers } from '../../../src/engine/timers/record-timers.ts'
 import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
 
-test('a record that is armed in the turn of a wake-up, before it, leaves one timer and not two', async () => {
+test('arming a record just before a wake-up leaves only one timer', async () => {
   const virtual = new VirtualClock()
   const record = { timer: -1, definition: { policy: { precision: 'normal' } } } as TaskRecord<Run>
   let [isArmed, dues] = [false, 0]
   const clock = new GuardedClock(virtual, {
-    // So does an owner that notices that it has stood still.
+    // An owner arms records at this point when it detects that it was suspended.
     begins: () => {
       if (!isArmed) timers.arm(record, virtual.now() - 10)
       isArmed = true
@@ -27,7 +27,7 @@ test('a record that is armed in the turn of a wake-up, before it, leaves one tim
   expect(virtual.pending).toBe(0)
 })
 
-test('a small step back of the clock counts before the next wake-up', () => {
+test('a small backward clock step takes effect before the next wake-up', () => {
   const virtual = new VirtualClock()
   let skewMs = 175
   const clock = nodeClock(virtual, virtual, () => skewMs)

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { TimingWheel } from '../../../src/engine/timers/timing-wheel.ts'
 
-/** The judge: a list, sorted when something is taken. */
+/** The reference implementation: a list that is sorted on each take. */
 class SortedList {
   #entries: Array<{ due: number; order: number }> = []
   add(due: number, order: number): void {
@@ -91,14 +91,14 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ type: fc.constant('clear') }) },
 ) as fc.Arbitrary<Command>
 
-/** The wheel and its judge, in step. */
+/** Applies each operation to both the wheel and the reference list. */
 class Pair {
   readonly wheel: TimingWheel<number>
   readonly list = new SortedList()
   readonly handles: number[] = []
   readonly dues: number[] = []
   now: number
-  /** Until something is cancelled nextDue is exact. */
+  /** `nextDue` is exact until the first cancel, and a lower bound afterwards. */
   exact = true
 
   constructor(now: number) {
@@ -161,20 +161,20 @@ class Pair {
     else expect(this.wheel.nextDue()).toBeLessThanOrEqual(this.list.min)
   }
 
-  /** Sleeps from one nextDue to the next until nothing finite is left: each item must come out. */
+  /** Advances from one `nextDue` to the next until every item with a finite due time is returned. */
   drain(): void {
     let fruitless = 0
     while (this.list.min < Number.POSITIVE_INFINITY) {
       this.now = Math.max(this.now, this.wheel.nextDue())
       fruitless = this.advance(7) > 0 ? 0 : fruitless + 1
-      // After a cancel a bound may be too early once for each slot on the way.
+      // After a cancel, the bound can be early once per slot on the way.
       expect(fruitless).toBeLessThan(this.exact ? 1 : 10)
     }
   }
 }
 
 describe('TimingWheel', () => {
-  test('returns what a sorted list returns, whatever is called', () => {
+  test('matches a sorted list for any sequence of operations', () => {
     fc.assert(
       fc.property(start, fc.array(command, { maxLength: 80 }), (now, commands) => {
         const pair = new Pair(now)
@@ -234,7 +234,7 @@ describe('TimingWheel', () => {
     }
   })
 
-  test('a handle of an item that is gone cancels no other, though its place is used again', () => {
+  test('a stale handle does not cancel the item that reuses its entry', () => {
     const wheel = new TimingWheel<number>(0)
     const first = wheel.add(5, 1)
     wheel.cancel(first)
@@ -251,7 +251,7 @@ describe('TimingWheel', () => {
     expect(wheel.size).toBe(0)
   })
 
-  test('a place is given up when its generations are used up', () => {
+  test('an entry is retired when its generation counter is exhausted', () => {
     const wheel = new TimingWheel<number>(0)
     const first = wheel.add(5, 1)
     wheel.cancel(first)
@@ -263,7 +263,7 @@ describe('TimingWheel', () => {
       wheel.cancel(last)
     }
     const next = wheel.add(5, 2)
-    // The scheduler puts the number of a wheel into the two bits above this.
+    // The scheduler stores the wheel number in the two bits above bit 50.
     expect(highest).toBeLessThan(2 ** 51)
     expect(highest).toBeGreaterThan(2 ** 50)
     expect([wheel.cancel(first), wheel.cancel(last)]).toEqual([false, false])
@@ -271,8 +271,8 @@ describe('TimingWheel', () => {
     expect(wheel.cancel(next)).toBe(true)
   })
 
-  // Found by the property above: the overflow was opened at its first due, when the levels had long reached it.
-  test('finds an item of the overflow once the wheel has gone into its 34 years', () => {
+  // An overflow item must move into the wheel as soon as the levels cover it, not only when it is due.
+  test('finds an overflow item after the wheel enters its 34-year span', () => {
     const pair = new Pair(2 ** 40 - 3.5)
     pair.add(pair.now + 5)
     pair.now += 4
@@ -282,7 +282,7 @@ describe('TimingWheel', () => {
     pair.drain()
   })
 
-  test('takes a past due after the clock stepped back, and returns it at once', () => {
+  test('returns an overdue item immediately after the clock is set back', () => {
     const wheel = new TimingWheel<string>(1000)
     const out: string[] = []
     wheel.add(1000, 'future')
@@ -294,7 +294,7 @@ describe('TimingWheel', () => {
     expect(out).toEqual(['past', 'future'])
   })
 
-  test('refuses instants that are none', () => {
+  test('rejects invalid timestamps', () => {
     expect(() => new TimingWheel(Number.NaN)).toThrow(RangeError)
     const wheel = new TimingWheel<number>(0)
     expect(() => wheel.add(Number.NaN, 1)).toThrow(RangeError)

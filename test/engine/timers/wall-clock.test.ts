@@ -7,7 +7,9 @@ import { runs } from '../../support/tasks.ts'
 
 const BEGAN_AT = 1_800_000_000_000
 
-/** Time in fractions of a millisecond; the wall shows whole ones, as the system's clock does. */
+/**
+ * A manual clock with fractional monotonic time. Like the system clock, it truncates wall time to whole milliseconds.
+ */
 class SetClock implements Clock {
   elapsed = 0
   offset: number
@@ -34,7 +36,7 @@ class SetClock implements Clock {
 }
 
 describe('WallClock', () => {
-  test('runs evenly between two readings, with fractions', () => {
+  test('interpolates fractional milliseconds between readings', () => {
     const clock = new SetClock()
     const wall = new WallClock(clock)
     expect(wall.now()).toBe(BEGAN_AT)
@@ -44,7 +46,7 @@ describe('WallClock', () => {
     expect(wall.now()).toBe(BEGAN_AT + 700.5)
   })
 
-  test('does not see a step of the clock before it reads', async () => {
+  test('ignores a clock step until the next reading', async () => {
     const clock = new VirtualClock({ wallMs: BEGAN_AT })
     const wall = new WallClock(clock)
     await clock.advanceBy(100)
@@ -60,10 +62,10 @@ describe('WallClock', () => {
     ['back by an hour', -3_600_000, -3_600_000],
     ['forwards by a little more than a second', 1001, 1001],
     ['back by a little more than a second', -1001, -1001],
-    ['forwards by a second, which is not worth telling', 1000, 0],
-    ['back by half a second, which is not worth telling', -500, 0],
+    ['forwards by a second, which is not reported', 1000, 0],
+    ['back by half a second, which is not reported', -500, 0],
     ['forwards by years', 1e12, 1e12],
-  ])('after a step %s it shows the new time at once', async (_, by, told) => {
+  ])('shows the new time after reading a step %s', async (_, by, told) => {
     const clock = new VirtualClock({ wallMs: BEGAN_AT })
     const wall = new WallClock(clock)
     await clock.advanceBy(10)
@@ -74,7 +76,7 @@ describe('WallClock', () => {
     expect(wall.now()).toBe(BEGAN_AT + 20 + by)
   })
 
-  test('a step there and back within one sleep is none', async () => {
+  test('ignores steps that cancel out between readings', async () => {
     const clock = new VirtualClock({ wallMs: BEGAN_AT })
     const wall = new WallClock(clock)
     clock.jump(86_400_000)
@@ -84,20 +86,20 @@ describe('WallClock', () => {
     expect(wall.now()).toBe(BEGAN_AT + 500)
   })
 
-  test('a slow slew is followed, and is no jump', () => {
+  test('follows a slow slew without reporting a jump', () => {
     const clock = new SetClock()
     const wall = new WallClock(clock)
     for (let second = 1; second <= 3600; second++) {
       clock.elapsed += 1000
-      // 500 ppm back, as NTP does at most.
+      // 500 ppm is the maximum slew rate of NTP.
       clock.offset -= 0.5
       expect(wall.read()).toBe(0)
       expect(Math.abs(wall.now() - (clock.offset + clock.elapsed))).toBeLessThan(2.5)
     }
   })
 
-  test('what was cut off at the first reading comes back by later ones', () => {
-    // The offset has .9 ms that no reading within this millisecond shows.
+  test('recovers the fraction that the first reading truncated', () => {
+    // The first reading truncates 0.9 ms of the offset.
     const clock = new SetClock(BEGAN_AT + 0.9)
     const wall = new WallClock(clock)
     expect(wall.now()).toBe(BEGAN_AT)
@@ -109,7 +111,7 @@ describe('WallClock', () => {
     expect(wall.now()).toBeCloseTo(BEGAN_AT + 1.4, 3)
   })
 
-  test('without a step it never goes back, is never ahead, and loses less than a reading can', () => {
+  test('is monotonic, never ahead and at most 1 ms behind without clock steps', () => {
     const step = fc.tuple(fc.double({ min: 0, max: 1500, noNaN: true }), fc.boolean())
     fc.assert(
       fc.property(
@@ -125,7 +127,7 @@ describe('WallClock', () => {
             const now = wall.now()
             const truth = clock.offset + clock.elapsed
             expect(now).toBeGreaterThanOrEqual(before)
-            // Sums of such size have an error of their own.
+            // Allow for floating-point error.
             expect(now).toBeLessThanOrEqual(truth + 0.001)
             expect(truth - now).toBeLessThanOrEqual(1.001)
             before = now
@@ -136,7 +138,7 @@ describe('WallClock', () => {
     )
   })
 
-  test('what is due by it is due by the clock of the handler, whatever steps there were', () => {
+  test('stays within about 1 ms of the system clock after any steps', () => {
     const event = fc.oneof(
       fc.record({ type: fc.constant('sleep' as const), ms: fc.double({ min: 0, max: 1000, noNaN: true }) }),
       fc.record({ type: fc.constant('step' as const), ms: fc.integer({ min: -10_000, max: 10_000 }) }),
@@ -150,7 +152,7 @@ describe('WallClock', () => {
           else clock.offset += ms
           const told = wall.read()
           expect(Math.abs(told) > 1000 || told === 0).toBe(true)
-          // A step back of no more than the grain can't be told from a reading that was cut off.
+          // A backward step of 1 ms is indistinguishable from truncation.
           expect(Math.floor(wall.now() - 0.001)).toBeLessThanOrEqual(clock.now() + 1)
           expect(wall.now()).toBeGreaterThan(clock.now() - 1.001)
         }

@@ -1,9 +1,9 @@
-/** A client that was let in before the mesh takes work. */
+/** Tests a client that connects before the mesh is ready. */
 
 import { expect, test } from 'vitest'
 import { ClientBed } from '../../../support/client-bed.ts'
 
-test('its calls wait as long as their callers do, and are told what is missing', async () => {
+test('client calls wait for the mesh to be ready, and an aborted call reports what was missing', async () => {
   const bed = new ClientBed()
   await bed.add()
   const waiting: Array<() => void> = []

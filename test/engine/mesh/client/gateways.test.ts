@@ -19,7 +19,7 @@ function make(join: readonly string[]): void {
 
 beforeEach(() => make(['one', 'two', 'three']))
 
-test('who comes beyond those that are wanted is let go, and dialled no more', () => {
+test('a surplus gateway is disconnected and not dialled again', () => {
   expect(done.splice(0)).toEqual(['connect one', 'connect two', 'connect three'])
   expect(gateways.connected('a', 'one')).toBe(true)
   expect(gateways.connected('b', 'two')).toBe(true)
@@ -28,7 +28,7 @@ test('who comes beyond those that are wanted is let go, and dialled no more', ()
   expect(done).toEqual(['forget three', 'disconnect c'])
 })
 
-test('nodes of one name all stay, as the name is dialled as a whole', () => {
+test('all nodes behind one DNS name stay connected', () => {
   make(['a.name'])
   for (const node of ['a', 'b', 'c']) expect(gateways.connected(node, 'a.name')).toBe(true)
   gateways.dial()
@@ -37,7 +37,7 @@ test('nodes of one name all stay, as the name is dialled as a whole', () => {
   expect(done).toEqual(['connect a.name'])
 })
 
-test('nobody is there who would let a client in, once every address has said so and no node is connected', () => {
+test('areClosed is true only if every address rejected the client and no node is connected', () => {
   for (const address of ['one', 'two']) gateways.dialFailed(address, 'rejected')
   expect(gateways.areClosed).toBe(false)
   gateways.dialFailed('three', 'rejected')

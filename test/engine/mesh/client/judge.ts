@@ -1,21 +1,24 @@
 /**
- * The judge of a world with clients (world.ts). While a client lives and finds a node in time, nothing of it begins twice, and all that it says
- * arrives once. If it does not, its runs end all the same.
+ * The invariant checker for client simulations (world.ts). If a client survives and reconnects in time, its runs start
+ * once and its reports arrive once. Otherwise its runs must still finish.
  */
 
 import { isCarillonError } from '../../../../src/errors.ts'
 import type { RunView } from '../../../../src/model/task/views.ts'
 import { type ClientWorld, type Entry, LIMIT, LINES, type Planned, STEPS } from './world.ts'
 
-/** A client may need 7 s to see that its gateway is silent, and asks about left attempts each 2 s. */
+/**
+ * The deadline for delivering a cancel. A client needs up to 7 s to detect a silent gateway, then polls for its
+ * detached attempts every 2 s.
+ */
 const TOLD_MS = 12_000
-/** A client that finds no node gives its attempts up 20 s after that. */
+/** A client that finds no other node aborts its attempts 20 s after it detects a silent gateway. */
 const GIVEN_UP_MS = 30_000
 
-/** A node may need 20 s to see that a client is silent, and waits 5 s for it then. */
+/** A node needs up to 20 s to detect a silent client, then waits another 5 s. */
 const SILENT_MS = 30_000
 
-/** What is wrong, each with its kind before a colon. */
+/** Returns the violations, each formatted as `kind: details`. */
 export async function judge(world: ClientWorld): Promise<string[]> {
   const { bed, user, tasks } = world
   const wrong: string[] = []
@@ -36,7 +39,7 @@ export async function judge(world: ClientWorld): Promise<string[]> {
   return [...wrong, ...overLimit(world)]
 }
 
-/** It was refused while its node was away. */
+/** Treats NOT_FOUND as no runs, because scheduling can fail while a node is down. */
 function none(error: unknown): [] {
   if (isCarillonError(error, 'NOT_FOUND')) return []
   throw error
@@ -69,7 +72,7 @@ function* ofTask(
   }
   if (entries.some(({ abortedAt, endedAt }) => abortedAt <= endedAt)) yield 'aborted'
   if (run?.state === 'unknown') {
-    // Its claim was written, and it was on its way when the way broke.
+    // `unknown` is allowed only if a fault interrupted the delivery of a claimed run.
     const isBetween = entries.length === 0 || (task.name === 'stepped' && entries.length === 2)
     const { endedAt } = run
     const isBroken = world.struck.some(
@@ -97,14 +100,14 @@ function isWithin({ bed }: ClientWorld, instant: number | null, from: number, un
   return at >= from - 1 && at <= until
 }
 
-/** Its client died, or found no node, before its end was safe. */
+/** Whether the client crashed or was isolated before the outcome was durable. */
 function isAbandoned({ struck }: ClientWorld, entry: Entry): boolean {
   return struck.some(
     ({ client, from, until }) => client === entry.client && entry.endedAt >= from - 2500 && entry.at <= until,
   )
 }
 
-/** A node that is killed takes the notes of its last second along. */
+/** Whether the run ended just before a node crash, which may lose the last second of logs. */
 function isJustEnded({ struck }: ClientWorld, entries: readonly Entry[]): boolean {
   const endedAt = entries.at(-1)?.endedAt ?? 0
   return struck.some(
@@ -114,7 +117,7 @@ function isJustEnded({ struck }: ClientWorld, entries: readonly Entry[]): boolea
 }
 
 function overLimit(world: ClientWorld): string[] {
-  // A cancel frees the permit before a client that is away hears of it.
+  // Exclude cancelled runs, whose permits are released before a disconnected client learns of the cancel.
   const limited = new Set(
     world.tasks
       .filter(({ name, cancelledAt }) => name === 'limited' && !Number.isFinite(cancelledAt))

@@ -1,4 +1,4 @@
-/** Each leaves out a rule of runs that outlive their engine, and the judge has to notice. */
+/** Injected bugs in the failover of client runs. The checker must detect each one. */
 
 import type { Mutant } from '../../../../sim/mutants/mutant.ts'
 import { patched } from '../../../../sim/mutants/patched.ts'
@@ -12,7 +12,7 @@ import { CLIENT_FAULTS, ClientWorld, type Fault, NODE_FAULTS, type Shape } from 
 const nothing = () => () => undefined
 const no = () => () => false
 
-/** The mix of each is a shape, and a fault. */
+/** Each bug's `mix` names the topology and the fault that expose it. */
 export const KNOWN_BUGS = [
   patched(
     'nobody-awaited',
@@ -64,7 +64,7 @@ export const KNOWN_BUGS = [
   ),
 ] as const
 
-/** What the judge finds in the world of a seed. */
+/** Simulates one seed and returns the violations. */
 export async function play(
   seed: number,
   shape: Shape,
@@ -77,7 +77,7 @@ export async function play(
   return judge(world)
 }
 
-/** The first thing that it finds with this bug; '': nothing, in so many seeds. */
+/** Returns the first violation found with the bug injected, or '' if no seed exposes it. */
 export async function hunt(bug: Mutant, seeds: number): Promise<string> {
   const [shape, fault] = bug.mix.split(' ') as [Shape, Fault]
   // These patches take no ports.

@@ -1,4 +1,4 @@
-/** Runs at clients outlive their engine (docs/internals/failover.md): single stories, worlds of a seed, and known bugs that the judge has to find. */
+/** Runs on clients survive the loss of their engine. See docs/internals/failover.md. */
 
 import { describe, expect, test } from 'vitest'
 import type { BedNode } from '../bed.ts'
@@ -8,7 +8,7 @@ import { ClientWorld, SHAPES, type Shape, type WorldClient } from './world.ts'
 
 const GUARANTEES = ['at-least-once', 'at-most-once', 'exactly-once'] as const
 
-/** One client, in runs of 30 s of each kind and guarantee. */
+/** Starts one client that executes 30-second runs of each handler and guarantee. */
 async function busy(shape: Shape): Promise<[ClientWorld, WorldClient]> {
   const world = new ClientWorld(1, shape)
   await world.start(1)
@@ -21,7 +21,7 @@ async function busy(shape: Shape): Promise<[ClientWorld, WorldClient]> {
 
 describe.each(SHAPES)('%s', shape => {
   test.each(['close', 'kill'] as const)(
-    'each node in turn ends by a %s, and all runs end in their first attempt',
+    'all runs finish in their first attempt during a rolling restart by %s',
     async fault => {
       const [world] = await busy(shape)
       for (const node of world.bed.nodes) {
@@ -38,12 +38,12 @@ describe.each(SHAPES)('%s', shape => {
     },
   )
 
-  test('a world with all faults', async () => {
+  test('a simulation with all fault types has no violations', async () => {
     expect(await play(1, shape)).toEqual([])
   })
 })
 
-test('a gateway that closes sends its client on, and does not wait for its runs', async () => {
+test("a closing gateway redirects its client without waiting for the client's runs", async () => {
   const [world, client] = await busy('copies')
   const gateway = world.gatewayOf(client) as BedNode
   const from = world.bed.now
@@ -52,7 +52,7 @@ test('a gateway that closes sends its client on, and does not wait for its runs'
   expect(world.gatewayOf(client)).not.toBe(gateway)
 })
 
-test('nodes that close together wait for the runs of a client, as nobody else would hear their ends', async () => {
+test('nodes that close together wait for the outcomes of client runs', async () => {
   const [world] = await busy('copies')
   const { bed } = world
   const short = Array.from({ length: 9 }, () =>
@@ -68,7 +68,7 @@ test('nodes that close together wait for the runs of a client, as nobody else wo
     expect(await bed.done(world.user.api.runs(id))).toMatchObject([{ state: 'completed' }])
 })
 
-test('one attempt stands in the history of a run that has had two owners', async () => {
+test('a run that changes owner has one attempt in its history', async () => {
   const [world] = await busy('copies')
   await world.bed.advance(8000)
   world.bed.ownerOf('t0').crash()
@@ -77,7 +77,7 @@ test('one attempt stands in the history of a run that has had two owners', async
   expect(attempts).toMatchObject([{ attempt: 1, worker: 'c0', end: 'completed' }])
 })
 
-test('a run that is cancelled while its client has no gateway is told so', async () => {
+test('a run cancelled while its client is disconnected is aborted after reconnection', async () => {
   const [world, client] = await busy('copies')
   const { bed } = world
   const heal = bed.switch.partition(
@@ -93,7 +93,7 @@ test('a run that is cancelled while its client has no gateway is told so', async
   ])
 })
 
-test('the runs of a client that was killed begin again after 5 s, or are unknown', async () => {
+test('runs of a killed client restart after 5 s or end as unknown', async () => {
   const [world, client] = await busy('copies')
   const next = await world.addClient()
   client.process.die()
@@ -105,7 +105,7 @@ test('the runs of a client that was killed begin again after 5 s, or are unknown
   expect(await world.bed.done(world.user.api.runs('t8'))).toMatchObject([{ state: 'completed', attempt: 2 }])
 })
 
-test('those of a client that closes begin again at once', async () => {
+test('runs of a closing client restart immediately', async () => {
   const [world, client] = await busy('copies')
   const next = await world.addClient()
   await world.bed.done(client.api.close({ graceMs: 0 }))
@@ -113,7 +113,7 @@ test('those of a client that closes begin again at once', async () => {
   expect(world.entries.filter(entry => entry.client === next).map(({ task }) => task)).toContain('t0')
 })
 
-test('a node that is alone, and down for minutes, gets the outcomes from meanwhile', async () => {
+test('a single node that was down for minutes receives the outcomes it missed', async () => {
   const [world] = await busy('lone')
   const { bed } = world
   const { id } = world.schedule({ name: 'work', guarantee: 'at-most-once', ms: 3000 })
@@ -126,11 +126,11 @@ test('a node that is alone, and down for minutes, gets the outcomes from meanwhi
   expect(await bed.done(world.user.api.runs(id))).toMatchObject([{ state: 'completed', result: 'c0' }])
 })
 
-test('the judge finds a known bug', async () => {
+test('the checker detects an injected bug', async () => {
   expect(await hunt(KNOWN_BUGS[0], 1)).toMatch(/^(twice|unknown|aborted)/)
 })
 
-test.each(SHAPES)('%s: a freeze waits for the runs of a client that no engine has yet', async shape => {
+test.each(SHAPES)('%s: a freeze waits for the runs of a client that has not reconnected yet', async shape => {
   const [world, client] = await busy(shape)
   const { bed } = world
   const hosts = bed.nodes.map(({ host }) => host)

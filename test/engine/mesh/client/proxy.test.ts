@@ -15,7 +15,7 @@ const ended = (id: string, result: unknown) => ({
   run: { id: `${id}@1`, task: id, name: 'x', state: 'completed', attempt: 1, result },
 })
 
-/** The code and message with which it rejects. */
+/** Returns the code and message of the promise's rejection. */
 async function refused(promise: Promise<unknown>): Promise<{ code: string; message: string }> {
   const error = await promise.then(
     () => undefined,
@@ -25,13 +25,13 @@ async function refused(promise: Promise<unknown>): Promise<{ code: string; messa
   return { code: error.code, message: error.message }
 }
 
-/** The same, while time goes on. */
+/** Like `refused`, but advances the clock until the promise settles. */
 function refusal(promise: Promise<unknown>, limitMs?: number): Promise<{ code: string; message: string }> {
   return bed.done(refused(promise), limitMs)
 }
 
 describe('a client', () => {
-  test('schedules, asks and waits through the node that it is connected to', async () => {
+  test('schedules, queries and awaits results through one gateway', async () => {
     bed.onCall = ({ engine }, call, request) => {
       if (request.method === 'result') engine.answer(call, true, ended(request.id, 42))
       if (request.method === 'cancel') engine.answer(call, true, { cancelled: true })
@@ -48,14 +48,14 @@ describe('a client', () => {
     expect(bed.nodes.filter(({ sessions }) => sessions.length > 0)).toHaveLength(1)
   })
 
-  test('passes a call on that is longer than the frames of the network', async () => {
+  test('sends a call that is larger than a network frame', async () => {
     await bed.open()
     const payload = 'x'.repeat(200_000)
     await bed.done(bed.client.schedule(Array.from({ length: 6 }, () => ({ name: 'x', payload }))))
     expect(bed.carriedOut.size).toBe(6)
   })
 
-  test('gets the events of its gateway, but not its start and end', async () => {
+  test('receives gateway events, except for start and stop events', async () => {
     await bed.open()
     const told: string[] = []
     bed.client.on('no-worker', ({ name }) => told.push(name))
@@ -67,7 +67,7 @@ describe('a client', () => {
     expect(told).toEqual(['x'])
   })
 
-  test('knows more nodes than it was given, and keeps a few connections as spares', async () => {
+  test('discovers more nodes and keeps spare connections', async () => {
     await bed.add(6)
     bed.told = bed.nodes.map(({ address }) => address)
     await bed.open({ join: [bed.node(0).address] })
@@ -81,8 +81,8 @@ describe('a client', () => {
   })
 })
 
-describe('nodes of before', () => {
-  test('that do not know where others are leave the client with those that it was given', async () => {
+describe('older nodes', () => {
+  test('a client uses its configured addresses if nodes do not list their peers', async () => {
     bed.told = undefined
     await bed.open({ join: [bed.node(0).address, bed.node(1).address] })
     await bed.advance(3000)
@@ -92,8 +92,8 @@ describe('nodes of before', () => {
   })
 })
 
-describe('fail-over', () => {
-  test('the next node gets what has no answer, in its order and unchanged, and each call gets one answer', async () => {
+describe('failover', () => {
+  test('pending calls are resent to the next gateway in order, and each gets one response', async () => {
     const heard: Array<{ node: string; what: string }> = []
     const note = ({ node }: StubSession, what: string): number => heard.push({ node: node.host.name, what })
     bed.onSchedule = (session, message) => {
@@ -134,10 +134,10 @@ describe('fail-over', () => {
   })
 
   test.each([
-    ['stands still', (bed: ClientBed) => bed.gateway.stall(true)],
+    ['is suspended', (bed: ClientBed) => bed.gateway.stall(true)],
     ['lost its power', (bed: ClientBed) => bed.gateway.die(true)],
-    ['can be reached no more', (bed: ClientBed) => bed.switch.partition([bed.host], [bed.gateway.host])],
-  ])('a gateway that %s is given up within 10 s', async (_, fault) => {
+    ['is unreachable', (bed: ClientBed) => bed.switch.partition([bed.host], [bed.gateway.host])],
+  ])('a gateway that %s is replaced within 10 s', async (_, fault) => {
     await bed.open()
     const first = bed.gateway
     fault(bed)
@@ -145,7 +145,7 @@ describe('fail-over', () => {
     expect(bed.gateway).not.toBe(first)
   })
 
-  test('of one client that stood still itself there is none: what came meanwhile is heard first', async () => {
+  test('a client that was suspended keeps its gateway', async () => {
     await bed.open()
     const first = bed.gateway
     bed.process.stop(true)
@@ -156,7 +156,7 @@ describe('fail-over', () => {
     expect(first.sessions).toHaveLength(1)
   })
 
-  test('a gateway that is closing is left, and its refusals are not the answers', async () => {
+  test('calls rejected by a closing gateway are retried on another', async () => {
     bed.onSchedule = (session, message) => {
       if (session.node.sessions.length > 0 && session.node === bed.node(0))
         session.engine.scheduled(message.call, [
@@ -173,7 +173,7 @@ describe('fail-over', () => {
     expect(bed.gateway).not.toBe(bed.node(0))
   })
 
-  test('a gateway that says what cannot be read is left, and the user sees nothing of it', async () => {
+  test('a gateway that sends a malformed message is replaced transparently', async () => {
     await bed.open()
     const first = bed.gateway
     first.session.engine.raw(34, 2, 1)
@@ -182,7 +182,7 @@ describe('fail-over', () => {
     await bed.done(bed.client.schedule({ name: 'x' }))
   })
 
-  test('waits for results go on at the next node, as long as it takes', async () => {
+  test('result() keeps waiting through a long outage of all nodes', async () => {
     const asked: CallRequest[] = []
     bed.onCall = ({ engine }, call, request) => {
       asked.push(request)
@@ -205,14 +205,14 @@ describe('fail-over', () => {
 })
 
 describe('runs', () => {
-  /** Handlers that end when they are told to. */
+  /** Creates a handler whose runs the test finishes explicitly. */
   function handlers() {
     const runs = new Map<string, { run: Run; end: (value: unknown) => void }>()
     const x = (run: Run): Promise<unknown> => new Promise(end => runs.set(run.taskId, { run, end }))
     return { runs, handlers: { x } }
   }
 
-  test('under way are aborted when their gateway is lost, and their late outcomes are dropped', async () => {
+  test('are aborted when their gateway is lost, and their late outcomes are dropped', async () => {
     const { runs, handlers: given } = handlers()
     await bed.open({ handlers: given })
     const first = bed.gateway
@@ -229,7 +229,7 @@ describe('runs', () => {
       { worker: 'client', running: [], handlers: [{ name: 'x' }] },
     ])
 
-    // The same number, another attempt.
+    // The new gateway reuses the handle for a different attempt.
     engine.runs([{ handle: 7, taskId: 'b' }])
     await bed.advance(20)
     runs.get('a')?.run.log('late')
@@ -247,7 +247,7 @@ describe('runs', () => {
     expect(engine.of('progress')).toMatchObject([{ handle: 7, json: '50' }])
   })
 
-  test('are aborted at the word of the gateway', async () => {
+  test('are aborted when the gateway requests it', async () => {
     const { runs, handlers: given } = handlers()
     await bed.open({ handlers: given })
     const { engine } = bed.gateway.session
@@ -262,7 +262,7 @@ describe('runs', () => {
     expect([...runs.values()].map(({ run }) => run.signal.aborted)).toEqual([false, true])
   })
 
-  test('a close takes no more of them, and waits until the gateway has heard of the last', async () => {
+  test('close() stops accepting runs and waits until the gateway has the last outcome', async () => {
     const { runs, handlers: given } = handlers()
     await bed.open({ handlers: given })
     const { engine } = bed.gateway.session
@@ -288,7 +288,7 @@ describe('runs', () => {
     expect(bed.process.clock.pending).toBe(0)
   })
 
-  test('that do not end in time are aborted by a close', async () => {
+  test('close() aborts runs that outlast the grace period', async () => {
     const { runs, handlers: given } = handlers()
     await bed.open({ handlers: given })
     bed.gateway.session.engine.runs([{ handle: 1, taskId: 'a' }])
@@ -301,7 +301,7 @@ describe('runs', () => {
 })
 
 describe('without a gateway', () => {
-  test('a start says which addresses were tried, and why each failed', async () => {
+  test('the startup error lists each address and why it failed', async () => {
     bed.node(0).die()
     bed.node(1).die(true)
     const join = [bed.node(0).address, bed.node(1).address, 'nowhere']
@@ -313,14 +313,14 @@ describe('without a gateway', () => {
     expect(message).toContain('nowhere (host unreachable)')
   })
 
-  test('a start ends with the reason as soon as nobody there lets it in', async () => {
+  test('startup fails immediately if every node rejects the client', async () => {
     const from = bed.clock.monotonic()
     const refusal = await refused(bed.open({ secret: 'another' }))
     expect(refusal).toEqual({ code: 'SECRET_DIFFERS', message: 'the secrets differ' })
     expect(bed.clock.monotonic() - from).toBeLessThan(1000)
   })
 
-  test('a start waits on while a node may still let it in, and then tells why another did not', async () => {
+  test('startup waits for an unresponsive node before it reports the other rejections', async () => {
     bed.node(2).die(true)
     const from = bed.clock.monotonic()
     const refusal = await refused(bed.open({ secret: 'another', waitMs: 6000 }))
@@ -328,7 +328,7 @@ describe('without a gateway', () => {
     expect(bed.clock.monotonic() - from).toBeGreaterThanOrEqual(6000)
   })
 
-  test('calls wait, and go through when a node is there in time', async () => {
+  test('calls wait and succeed if a node returns in time', async () => {
     await bed.open()
     for (const node of bed.nodes) node.die()
     await bed.advance(1000)
@@ -338,7 +338,7 @@ describe('without a gateway', () => {
     expect(await bed.done(scheduled)).toMatchObject({ status: 'created' })
   })
 
-  test('calls are refused after their deadline, and later ones after theirs', async () => {
+  test('each call is rejected at its own deadline', async () => {
     await bed.open()
     for (const node of bed.nodes) node.die()
     await bed.advance(5000)
@@ -355,7 +355,7 @@ describe('without a gateway', () => {
     expect(message).toContain(`${bed.node(0).address} (connection refused)`)
   })
 
-  test('what does not fit is refused as too many', async () => {
+  test('calls beyond the pending limit are rejected with TOO_MANY', async () => {
     await bed.open({ options: { unansweredMax: 2 } })
     bed.onSchedule = () => undefined
     void bed.client.schedule({ name: 'x' })

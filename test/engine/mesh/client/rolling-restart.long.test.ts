@@ -1,4 +1,4 @@
-/** Three gateways in processes of their own are replaced one after the other, while a client is in runs of 30 s. */
+/** Performs a rolling restart of three gateway processes while a client executes 30-second runs. */
 
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -71,7 +71,7 @@ async function replace(n: number, signal: NodeJS.Signals): Promise<void> {
   await whole()
 }
 
-/** Before each node goes, tasks of each guarantee begin: so however long the restarts take, each has runs under way. */
+/** Starts new runs before each restart, so that every restart has runs in flight. */
 async function restartAll(
   client: Client,
   signal: NodeJS.Signals,
@@ -79,7 +79,7 @@ async function restartAll(
   guarantees: readonly string[],
 ): Promise<string[]> {
   const ids: string[] = []
-  // An end that meets a kill may be lost, and its run begins again without an abort.
+  // Keep the runs from finishing. A kill could lose an outcome, and that run would restart without an abort.
   const hold = join(dir, 'happened.hold')
   writeFileSync(hold, '')
   for (const n of nodes.keys()) {
@@ -102,7 +102,7 @@ async function restartAll(
 }
 
 test.each(['SIGTERM', 'SIGKILL'] as const)(
-  'by %s: no run begins twice, and none is unknown',
+  'a rolling restart by %s completes every run without repeating it',
   async signal => {
     const client = await start(NEW, NEW)
     const ids = await restartAll(client, signal, 30_000, GUARANTEES)
@@ -111,7 +111,7 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
   },
 )
 
-test('the runs of a released client begin again, and end', async () => {
+test('runs of a version 0.1.0 client are aborted by a rolling restart, then complete', async () => {
   await restartAll(await start(NEW, released('released/data/package-0.1.0.tgz')), 'SIGTERM', 5000, [
     'at-least-once',
   ])

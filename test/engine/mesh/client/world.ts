@@ -1,6 +1,6 @@
 /**
- * Runs at clients while their nodes come and go: shipped engines, proxies and workers in virtual time, with faults drawn from a seed, one at a
- * time. It only notes what handlers and users saw; judge.ts says whether that is right.
+ * Simulates runs on clients with production engines, proxies and workers in virtual time. Seeded faults occur one at a
+ * time. The simulation only records observations for the invariant checker.
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
@@ -24,13 +24,16 @@ export const STEPS = 4
 export const LINES = 3
 const NEVER = Number.POSITIVE_INFINITY
 
-/** `copies`: three nodes with three copies. `once`: three stores in one database. `lone`: one node. */
+/**
+ * The topologies. `copies` is three nodes with three replicas, `once` is three nodes that share a database, and `lone`
+ * is one node.
+ */
 export const SHAPES = ['copies', 'once', 'lone'] as const
 export type Shape = (typeof SHAPES)[number]
 
-/** A client lives through these, and is back in time. */
+/** Faults after which a client reconnects in time to keep its runs. */
 export const NODE_FAULTS = ['close', 'kill', 'power-cut', 'cut'] as const
-/** It does not. */
+/** Faults that make a client lose its runs. */
 export const CLIENT_FAULTS = ['client-killed', 'client-cut-off'] as const
 export type Fault = (typeof NODE_FAULTS | typeof CLIENT_FAULTS)[number]
 
@@ -39,14 +42,14 @@ export interface Planned {
   readonly name: 'work' | 'limited' | 'stepped'
   readonly guarantee: Guarantee
   readonly ms: number
-  /** When a cancel of it was answered with true. */
+  /** The time at which `cancel` returned true. */
   cancelledAt: number
 }
 
-/** A handler was entered, or a step of it. */
+/** An invocation of a handler or step. */
 export interface Entry {
   readonly task: string
-  /** Undefined: the handler. */
+  /** The step index, or undefined for a whole handler. */
   readonly step?: number
   readonly client: WorldClient
   readonly attempt: number
@@ -113,9 +116,9 @@ export class ClientWorld {
   readonly followed = new Set<string>()
   readonly struck: Struck[] = []
   readonly #random: SeededRandom
-  /** It has no handlers, and no faults. */
+  /** The client that makes API calls. It has no handlers and suffers no faults. */
   user!: WorldClient
-  /** Grows whenever a handler begins or ends. */
+  /** Counts handler starts and ends. */
   #events = 0
 
   constructor(seed: number, shape: Shape) {
@@ -148,7 +151,7 @@ export class ClientWorld {
     return this.bed.nodes.find(({ host }) => host.name === proxy.gateway)
   }
 
-  /** Work and faults, and then the time that it takes for all to end. */
+  /** Generates load, injects `count` faults and waits for all runs to finish. */
   async play(faults: readonly Fault[], count: number): Promise<void> {
     const { bed } = this
     let isOver = false
@@ -160,7 +163,7 @@ export class ClientWorld {
     next()
     for (let i = 0; i < count; i++) {
       await bed.advance(3000 + this.#random.float() * 5000)
-      // Just as a start or an end is on its way.
+      // Aim the fault at a start or an outcome in transit.
       const events = this.#events
       await bed.clock.runUntil(() => this.#events > events, 5000)
       await bed.advance(pickOf(this.#random, [0, 0, 0.3, 1, 3, 100]))
@@ -170,7 +173,7 @@ export class ClientWorld {
     await this.rest()
   }
 
-  /** Until no handler has begun or ended for longer than any takes. */
+  /** Waits until no handler has started or ended for longer than the longest run. */
   async rest(): Promise<void> {
     for (let events = -1; events !== this.#events; ) {
       events = this.#events
@@ -196,7 +199,7 @@ export class ClientWorld {
     const task = { ...planned, id: `t${this.tasks.length}`, cancelledAt: NEVER }
     const { id, name, guarantee, ms } = task
     this.tasks.push(task)
-    // One that is refused while its node is away is passed over by the judge.
+    // Scheduling can fail while a node is down. The checker ignores such tasks.
     this.user.api.schedule({ id, name, guarantee, payload: ms }).catch(() => undefined)
     return task
   }
@@ -210,7 +213,7 @@ export class ClientWorld {
     )
   }
 
-  /** `at`: the node; default: any. */
+  /** Injects a fault at node `at`, or at a random node by default. */
   async strike(fault: Fault, at?: BedNode): Promise<void> {
     const { bed } = this
     const random = this.#random
@@ -231,13 +234,13 @@ export class ClientWorld {
       await this.addClient()
     } else if (fault === 'client-cut-off') await this.#cut(client, bed.nodes, 40_000)
     else if (fault === 'cut') {
-      // From its only node it may not be cut off for longer than that waits.
+      // With one node, the partition must end before that node gives up on the client.
       const gateway = this.gatewayOf(client) ?? node
       await this.#cut(client, [gateway], this.shape === 'lone' ? 8000 : 20_000)
     } else {
       if (fault === 'close') await node.stop(pickOf(random, [0, 2000, 10_000]))
       else node.crash({ powerCut: fault === 'power-cut' })
-      // Where nobody else has its tasks, it is back before clients give up.
+      // Without replicas, the node must return before clients abort their attempts.
       await bed.advance(below(random, this.shape === 'copies' ? 30_000 : 4000))
       await bed.restart(node)
       await bed.advance(2000)
@@ -299,7 +302,7 @@ export class ClientWorld {
         await run.step(`step ${step}`, () =>
           noted(run, step, () => client.sleep(run.payload / STEPS, run.signal)),
         )
-        // The handler is left here, and entered again under the same name.
+        // The sleep suspends the handler, which is then replayed as the same attempt.
         if (step === 1) await run.sleep(2000)
       }
       return client.name

@@ -1,4 +1,4 @@
-/** More worlds with clients than outliving.long.test.ts has, and all known bugs. */
+/** Runs more client simulation seeds than outliving.long.test.ts, and all injected bugs. */
 
 import { expect, test } from 'vitest'
 import { hunt, KNOWN_BUGS, play } from './known-bugs.ts'
@@ -6,11 +6,11 @@ import { SHAPES } from './world.ts'
 
 const SEEDS = [2, 3, 4, 5, 6, 7]
 
-test.each(SHAPES)('the judge finds nothing in worlds of the shape %s', async shape => {
+test.each(SHAPES)('client simulations with topology %s have no violations', async shape => {
   for (const seed of SEEDS) expect(await play(seed, shape), `seed ${seed}`).toEqual([])
 })
 
-test.each(KNOWN_BUGS)('it finds $name: $breaks', async bug => {
+test.each(KNOWN_BUGS)('the checker detects $name: $breaks', async bug => {
   expect(await hunt(bug, 20)).toMatch(
     /^(twice|unknown|aborted|stuck|other lines|over the limit|not told|not given up)/,
   )

@@ -6,13 +6,13 @@ import type { WorkerChannel } from '../../../../src/ports/worker-channel.ts'
 const FRAME_MAX = 100
 const WAITING_MAX = 2000
 
-/** One side of a connection of two nodes: what it sends lies until the other takes it. */
+/** One end of a connection. Sent frames are buffered until the test delivers them. */
 class Side {
   readonly frameBytesMax = { liveness: 1, replication: 1, bulk: 1, calls: FRAME_MAX }
   readonly sent: Uint8Array[] = []
   readonly opened: Array<{ node: string; kind: SessionKind; log: ChannelLog }> = []
   readonly disconnects: string[] = []
-  /** Frames that are taken before credit is used up. */
+  /** The number of frames that can still be sent. */
   credit = Number.POSITIVE_INFINITY
   readonly channels: PeerChannels
 
@@ -81,7 +81,7 @@ beforeEach(() => {
 })
 
 describe('a session between peers', () => {
-  test('carries frames both ways, whole and in order, and tells who opened it', () => {
+  test('carries frames both ways in order and identifies its initiator', () => {
     const here = open(a, 'b', 'client')
     pass()
     expect(b.opened.map(({ node, kind }) => [node, kind])).toEqual([['a', 'client']])
@@ -93,7 +93,7 @@ describe('a session between peers', () => {
     expect(here.frames).toEqual([[4]])
   })
 
-  test('cuts a frame that is longer than those of the plane, and puts it together again', () => {
+  test('splits and reassembles a frame that exceeds the network limit', () => {
     const here = open(a, 'b')
     const long = Uint8Array.from({ length: 1000 }, (_, i) => i % 251)
     here.channel.send(long)
@@ -102,7 +102,7 @@ describe('a session between peers', () => {
     expect(opened(b).frames).toEqual([[...long], [9]])
   })
 
-  test('of both sides at once does not mix with the other', () => {
+  test('stays separate from a session that the peer opens concurrently', () => {
     const here = open(a, 'b')
     const there = open(b, 'a')
     here.channel.send(new Uint8Array([1]))
@@ -119,7 +119,7 @@ describe('a session between peers', () => {
     ])
   })
 
-  test('waits for credit, and goes on in order', () => {
+  test('waits for credit and resumes in order', () => {
     const here = open(a, 'b')
     a.credit = 1
     for (let i = 0; i < 5; i++) here.channel.send(new Uint8Array([i]))
@@ -131,7 +131,7 @@ describe('a session between peers', () => {
     expect(opened(b).frames).toEqual([[0], [1], [2], [3], [4]])
   })
 
-  test('takes no frame beyond what may wait for credit, and ends', () => {
+  test('closes when its send buffer overflows', () => {
     const here = open(a, 'b')
     const other = open(a, 'b')
     pass()
@@ -151,7 +151,7 @@ describe('a session between peers', () => {
     expect(opened(b, 1).frames).toEqual([[1]])
   })
 
-  test('ends for both when one closes it, once', () => {
+  test('closes once on both ends when one end closes it', () => {
     const here = open(a, 'b')
     pass()
     here.channel.close()
@@ -162,7 +162,7 @@ describe('a session between peers', () => {
     expect(a.sent).toEqual([])
   })
 
-  test('ends with its connection, and one of the next connection is another', () => {
+  test('closes with its connection, and a new connection gets a new session', () => {
     const here = open(a, 'b')
     pass()
     a.channels.disconnected('b')
@@ -178,18 +178,18 @@ describe('a session between peers', () => {
 
   test.each([
     ['an unknown kind', [9, 0, 0, 0, 0, 0]],
-    ['a session kind that there is not', [1, 0, 5, 0, 0, 0, 7]],
+    ['an unknown session kind', [1, 0, 5, 0, 0, 0, 7]],
     ['a session opened in our name', [1, 1, 5, 0, 0, 0, 0]],
-    ['a frame that is cut short', [1, 0]],
-    ['one that is open already', [1, 0, 0, 0, 0, 0, 0]],
-  ])('is not kept up with a peer that sends %s', (_, bytes) => {
+    ['a truncated frame', [1, 0]],
+    ['a duplicate open request', [1, 0, 0, 0, 0, 0, 0]],
+  ])('disconnects a peer that sends %s', (_, bytes) => {
     open(a, 'b')
     pass()
     b.channels.frame('a', new Uint8Array(bytes))
     expect(b.disconnects).toEqual(['a'])
   })
 
-  test('is refused to a peer that opens too many', () => {
+  test('disconnects a peer that opens too many sessions', () => {
     for (let i = 0; i < 17; i++) open(a, 'b')
     pass()
     expect(b.opened).toHaveLength(16)

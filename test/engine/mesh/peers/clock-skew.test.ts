@@ -3,10 +3,10 @@ import { VirtualClock } from '../../../../sim/virtual-clock.ts'
 import { ClockSkews } from '../../../../src/engine/mesh/peers/clock-skew.ts'
 import type { PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
 
-/** A link whose node answers after `tookMs`, by a clock that is `aheadMs` ahead. */
+/** Creates a link whose peer responds after `tookMs` with a clock that is `aheadMs` ahead. */
 function linkOf(clock: VirtualClock, node: string, tookMs: number, aheadMs: number): PeerLink {
   const call: PeerLink['call'] = (_, { answered }) => {
-    // The answer was long on its way back: half of the time is not known to be that of the question.
+    // All of the delay is on the return path, so the latency is asymmetric.
     const now = clock.now() + aheadMs
     clock.setTimer(tookMs, () => answered(JSON.stringify({ now })))
     return 1
@@ -14,7 +14,7 @@ function linkOf(clock: VirtualClock, node: string, tookMs: number, aheadMs: numb
   return { node, isFull: false, call } as unknown as PeerLink
 }
 
-test('a difference that may be the way of the answer is none', async () => {
+test('a clock difference that latency could explain is not reported as skew', async () => {
   const clock = new VirtualClock({ wallMs: 1e12 })
   const links = [
     linkOf(clock, 'slow', 1400, 0),

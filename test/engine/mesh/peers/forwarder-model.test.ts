@@ -1,7 +1,6 @@
 /**
- * Clients ask at random while ranges move, links are lost and nodes fall silent: each call is answered once and each item
- * of it, one client's changes of a task are carried out in their order and seen by its questions after them, and nothing is
- * left at the end.
+ * Model-based test of call forwarding with range moves, lost links and silent nodes. Each call and batch item gets one
+ * response. A client's changes to a task execute in order and are visible to its later queries.
  */
 
 import fc from 'fast-check'
@@ -14,12 +13,12 @@ const RANGES = 4
 const NODES = ['here', 'a', 'b', 'c'] as const
 const FAR = ['a', 'b', 'c'] as const
 
-/** Mostly one, so that much happens to it at once. */
+/** Favours one range to create contention. */
 const range = fc.oneof({ weight: 3, arbitrary: fc.constant(1) }, { weight: 2, arbitrary: fc.nat(RANGES - 1) })
 /** The range and the number of a task of the client. */
 const task = fc.tuple(range, fc.constantFrom(0, 0, 0, 0, 1))
 const client = fc.oneof({ weight: 3, arbitrary: fc.constant(0) }, { weight: 2, arbitrary: fc.nat(2) })
-/** As often as to any other, it goes back to the node that is asked about it first. */
+/** Favours the initial owner of the contended range. */
 const node = fc.oneof(fc.constant(NODES[1]), fc.constantFrom(...NODES))
 const far = fc.constantFrom(...FAR)
 const step: fc.Arbitrary<Step> = fc.oneof(
@@ -86,16 +85,16 @@ interface Made {
   readonly waits: boolean
 }
 
-test('each call is answered once, in order, and nothing is left', async () => {
+test('each forwarded call gets one response, keeps its order and leaks no state', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.boolean(), async (steps, lies) => {
       const bed = new ForwarderBed(RANGES)
       for (const node of FAR) bed.open(node)
       for (let r = 0; r < RANGES; r++) bed.owners[r] = NODES[r]
-      // A node acts before others know, and acts no longer while they still ask it.
+      // The forwarder's view of ownership lags behind the real owners.
       const known = [...bed.owners]
       bed.known = r => known[r]
-      // Who is asked may know less, or say what is not so.
+      // Owner hints from other nodes may be wrong.
       if (lies) bed.hint = r => FAR[(r + Math.floor(bed.clock.monotonic())) % FAR.length]
       const clients = [0, 1, 2].map(() => new StubClient())
       const gone = new Set<StubClient>()
@@ -148,7 +147,7 @@ test('each call is answered once, in order, and nothing is left', async () => {
           }
         }
       }
-      // Owners that are to come back do.
+      // Let the pending ownership changes take effect.
       await bed.clock.advanceBy(10)
       bed.mute.clear()
       bed.closing.clear()
@@ -163,7 +162,7 @@ test('each call is answered once, in order, and nothing is left', async () => {
 
       for (const { client: who, number, items, waits } of made) {
         const answers = who.answers.get(number) ?? []
-        // What was forgotten is a wait.
+        // Calls of disconnected clients and abandoned result waits may get no response.
         if (gone.has(who) || waits) expect(answers.length).toBeLessThanOrEqual(1)
         else expect([number, answers.length]).toEqual([number, 1])
         for (const results of answers) {
@@ -171,7 +170,7 @@ test('each call is answered once, in order, and nothing is left', async () => {
           items.forEach((item, i) => {
             const code = results[i]?.code
             if (code === undefined && !item.endsWith('?')) expect(bed.done).toContain(item)
-            // A refusal that says that nothing was done does not lie.
+            // These errors guarantee that the call had no effect.
             if (code === 'NOT_OWNER' || code === 'TOO_MANY') expect(bed.done).not.toContain(item)
           })
         }
@@ -199,7 +198,7 @@ function disturb(bed: ForwarderBed, { do: what, node }: Extract<Step, { node: st
   else if (!bed.links.has(node)) bed.open(node)
 }
 
-/** What a caller was told of counts; what was given up may still be under way. */
+/** Checks the order of successful calls only, because a call that timed out may still be in flight. */
 function judgeOrder(bed: ForwarderBed, made: readonly Made[]): void {
   const at = new Map(bed.done.map((key, i) => [key, i]))
   const last = new Map<string, number>()

@@ -1,4 +1,6 @@
-/** What the model (forwarder-model.test.ts) does not come to: very many calls, full links, clients that vanish in between. */
+/**
+ * Covers cases that forwarder-model.test.ts does not reach: large call volumes, full links and disconnecting clients.
+ */
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
@@ -11,12 +13,12 @@ function schedule(bed: ForwarderBed, client: StubClient, number: number, range =
   bed.forwarder.schedule(client, number, [definition(`${range}-0-${number}-0`)], 0)
 }
 
-/** Always of the same task of the range. */
+/** Schedules the same task ID on every call. */
 function reschedule(bed: ForwarderBed, client: StubClient, number: number, range = 0): void {
   bed.forwarder.schedule(client, number, [definition(`${range}-0-0`, `${number}`)], 0)
 }
 
-test('150,000 calls about one range that wait go on together, in order', async () => {
+test('150,000 waiting calls for one range resume together, in order', async () => {
   const clock = new VirtualClock()
   const numbers: number[] = []
   const waiting = new WaitingCalls(
@@ -36,7 +38,7 @@ test('150,000 calls about one range that wait go on together, in order', async (
   expect(numbers.every((number, i) => number === i)).toBe(true)
 })
 
-test('30,000 changes of one task that wait for one before them go on together, in order', async () => {
+test('30,000 changes queued behind an earlier change of the same task resume in order', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -50,7 +52,7 @@ test('30,000 changes of one task that wait for one before them go on together, i
   expect(bed.done.every((key, i) => key === `0-0-0/${i}`)).toBe(true)
 })
 
-test('many calls whose client is gone take no time each', () => {
+test('dropping 60,000 calls of a disconnected client takes little CPU time', () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   for (let i = 0; i < 60_000; i++) schedule(bed, client, i)
@@ -60,7 +62,7 @@ test('many calls whose client is gone take no time each', () => {
   expect(bed.forwarder.pending).toBe(0)
 })
 
-test('many calls whose time is over together are each told so once', async () => {
+test('calls that time out together each get one response', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   for (let i = 0; i < 5000; i++) schedule(bed, client, i)
@@ -70,7 +72,7 @@ test('many calls whose time is over together are each told so once', async () =>
   expect(bed.forwarder.pending).toBe(0)
 })
 
-test('100,000 tasks in one range, and in 256, are one call', async () => {
+test('a batch of 100,000 tasks gets one response, with 1 or 256 ranges', async () => {
   for (const ranges of [1, 256]) {
     const bed = new ForwarderBed(ranges)
     const client = new StubClient()
@@ -85,7 +87,7 @@ test('100,000 tasks in one range, and in 256, are one call', async () => {
   }
 })
 
-test('parts of a batch that wait go on when the owners of their own ranges take calls', async () => {
+test('waiting parts of a batch resume when their ranges get owners', async () => {
   const bed = new ForwarderBed(2)
   const client = new StubClient()
   bed.open('a')
@@ -99,7 +101,7 @@ test('parts of a batch that wait go on when the owners of their own ranges take 
   expect(client.answers.get(0)).toEqual([[undefined, undefined]])
 })
 
-test('nothing of a client that is gone is sent, not even what waited for an earlier call of it', async () => {
+test('queued calls of a disconnected client are not sent', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -116,7 +118,7 @@ test('nothing of a client that is gone is sent, not even what waited for an earl
   expect(bed.clock.pending).toBe(0)
 })
 
-test('a wait that was taken on is not refused where its range has moved and all is full', async () => {
+test('an accepted result wait survives a range move to a full link', async () => {
   const bed = new ForwarderBed(1, { callsMax: 1 })
   const client = new StubClient()
   bed.open('a')
@@ -136,7 +138,7 @@ test('a wait that was taken on is not refused where its range has moved and all 
   expect(client.answers.get(0)).toEqual([[undefined]])
 })
 
-test('what waits for an owner is bounded, a command like a batch, and the refusal says by what', () => {
+test('calls waiting for an owner are limited by count and bytes, and the error names the limit', () => {
   const bed = new ForwarderBed(1, { callsMax: 2 })
   const client = new StubClient()
   for (let i = 0; i < 3; i++)
@@ -152,7 +154,7 @@ test('what waits for an owner is bounded, a command like a batch, and the refusa
   expect(client.answers.get(8)?.[0]?.[0]?.message).toContain('7 bytes of tasks are waiting')
 })
 
-test('a node that begins to own a range between two changes of a task carries out neither before the other', async () => {
+test('two changes stay in order if the node acquires the range between them', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -167,7 +169,7 @@ test('a node that begins to own a range between two changes of a task carries ou
   expect(bed.done).toEqual(['0-0-0/0', '0-0-0/1'])
 })
 
-test('nor where a refusal of another range is heard between them', async () => {
+test('two changes stay in order if a rejection for another range arrives between them', async () => {
   const bed = new ForwarderBed(2)
   const client = new StubClient()
   bed.open('a')
@@ -183,7 +185,7 @@ test('nor where a refusal of another range is heard between them', async () => {
   expect(bed.done).toEqual(['0-0-0/1', '0-0-0/2'])
 })
 
-test('what clients ask of a node that is closing is carried out by the next owner, in order', async () => {
+test('calls to a closing node are executed in order by the next owner', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -199,7 +201,7 @@ test('what clients ask of a node that is closing is carried out by the next owne
   expect(client.answers.size).toBe(2)
 })
 
-test('a change that may have been carried out is not refused for a store without room, unlike a new one', async () => {
+test('a full store rejects a new change with STORE_FULL, and a possibly executed one with NOT_DURABLE', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -220,7 +222,7 @@ test('a change that may have been carried out is not refused for a store without
   expect(client.answers.get(0)).toMatchObject([[{ code: 'NOT_DURABLE' }]])
 })
 
-test('a change of a task does not wait for one of another task at a node that does not answer', async () => {
+test("a change does not wait for another task's change on an unresponsive node", async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.open('a')
@@ -234,7 +236,7 @@ test('a change of a task does not wait for one of another task at a node that do
   expect(client.answers.get(1)).toEqual([[undefined]])
 })
 
-test('what others ask about the range meanwhile is taken, also when the first never comes again', async () => {
+test('a rejected call that is never retried does not block other clients', async () => {
   const bed = new ForwarderBed(1)
   const [first, second] = [new StubClient(), new StubClient()]
   bed.open('a')
@@ -249,7 +251,7 @@ test('what others ask about the range meanwhile is taken, also when the first ne
   expect(second.answers.get(1)).toEqual([[undefined]])
 })
 
-test('who gives up names the node that did not answer, and quotes only who was asked', async () => {
+test('a timeout error names the unresponsive node and quotes only nodes that were contacted', async () => {
   const said = async (
     before: (bed: ForwarderBed) => void,
     after: (bed: ForwarderBed) => void,
@@ -299,7 +301,7 @@ test('who gives up names the node that did not answer, and quotes only who was a
   )
 })
 
-test('60,000 calls that wait are tried as few, and all go once one of them is taken, in order', async () => {
+test('60,000 waiting calls cause only a few probes, then resume in order', async () => {
   const bed = new ForwarderBed(4, { again: { firstMs: 20, mostMs: 500 } })
   const client = new StubClient()
   bed.known = () => 'a'
@@ -309,7 +311,7 @@ test('60,000 calls that wait are tried as few, and all go once one of them is ta
   let asked = 0
   link.heard = () => asked++
   await bed.clock.advanceBy(20)
-  // What waited for a link is sent to it as a probe, one of each range.
+  // The new link gets one probe per range.
   expect(asked).toBeLessThanOrEqual(8)
   await bed.clock.advanceBy(500)
   expect(asked).toBeLessThanOrEqual(4 * 8)
@@ -322,7 +324,7 @@ test('60,000 calls that wait are tried as few, and all go once one of them is ta
   }
 })
 
-test('calls that wait for results are asked again without an answer to the first of them', async () => {
+test('all result waits are resent without waiting for the first result', async () => {
   const bed = new ForwarderBed(1)
   const client = new StubClient()
   bed.ends = false
@@ -338,7 +340,7 @@ test('calls that wait for results are asked again without an answer to the first
 })
 
 test.each([[[undefined]], ['NOT_DURABLE']])(
-  'answers of two nodes to a list that was given up change nothing while it is repeated: %s',
+  'late responses to a timed-out batch do not affect its retry: %s',
   async second => {
     const bed = new ForwarderBed(2)
     const client = new StubClient()

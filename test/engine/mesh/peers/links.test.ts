@@ -1,4 +1,4 @@
-/** What another node says is not trusted: what can't be read ends the link, and everybody who asked over it is told. */
+/** A malformed message from a peer closes the link and fails all pending calls. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
@@ -86,25 +86,25 @@ function scheduled(number: number, count: number, error?: string): Uint8Array {
 }
 
 const BAD: ReadonlyArray<readonly [string, () => Uint8Array]> = [
-  ['an answer that is no JSON', () => answer(2, 1, '{')],
-  ['an answer that is no object', () => answer(2, 1, 'null')],
-  ['a refusal that is no JSON', () => answer(2, 0, '{')],
-  ['a refusal that is nothing', () => answer(2, 0, 'null')],
-  ['a refusal without a message', () => answer(2, 0, '{"code":"NOT_OWNER"}')],
-  ['a refusal with an owner that is no name', () => answer(2, 0, '{"message":"","owner":{"a":1}}')],
-  ['a refusal with a code that is no name', () => answer(2, 0, '{"message":"","code":7}')],
-  ['a batch of nothing as the answer to a call', () => scheduled(2, 0)],
+  ['a response with invalid JSON', () => answer(2, 1, '{')],
+  ['a null response', () => answer(2, 1, 'null')],
+  ['a rejection with invalid JSON', () => answer(2, 0, '{')],
+  ['a null rejection', () => answer(2, 0, 'null')],
+  ['a rejection without a message', () => answer(2, 0, '{"code":"NOT_OWNER"}')],
+  ['a rejection with a non-string owner', () => answer(2, 0, '{"message":"","owner":{"a":1}}')],
+  ['a rejection with a non-string code', () => answer(2, 0, '{"message":"","code":7}')],
+  ['an empty batch response to a call', () => scheduled(2, 0)],
   ['a batch as the answer to a call', () => scheduled(2, 1)],
   ['an answer to a batch', () => answer(1, 1, '{}')],
   ['too many results of a batch', () => scheduled(1, 2)],
   ['no results of a batch', () => scheduled(1, 0)],
-  ['the error of an item that is nothing', () => scheduled(1, 1, 'null')],
+  ['a null item error', () => scheduled(1, 1, 'null')],
   ['the error of an item without a message', () => scheduled(1, 1, '{"code":"INVALID"}')],
   ['a huge count', () => scheduled(1, Number.MAX_SAFE_INTEGER)],
   ['an unknown message', () => new Uint8Array([250])],
 ]
 
-test.each(BAD)('%s ends the link, and all are told once', (_, frame) => {
+test.each(BAD)('%s closes the link and notifies each caller once', (_, frame) => {
   batch('batch')
   call('call')
   peer.frame(frame())
@@ -116,7 +116,7 @@ test.each(BAD)('%s ends the link, and all are told once', (_, frame) => {
   expect(link.isFull).toBe(false)
 })
 
-test('what answers calls that nobody made is of no matter', () => {
+test('unsolicited and duplicate responses are ignored', () => {
   call('call')
   peer.frame(answer(77, 1, '{}'))
   peer.frame(scheduled(78, 100_000))

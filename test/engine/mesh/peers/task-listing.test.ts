@@ -1,4 +1,4 @@
-/** A node that answers a question about its tasks in any way at all delays the list, and breaks nothing. */
+/** Task listing retries after a malformed or failed response from a peer. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { VirtualClock } from '../../../../sim/virtual-clock.ts'
@@ -59,24 +59,24 @@ test.each([
   '{"tasks":[],"after":"nowhere","ranges":"AA=="}',
   '{"tasks":[],"after":null,"ranges":{}}',
   '{"tasks":[],"after":null}',
-])('asks again after %s', async json => {
+])('retries after the malformed response %s', async json => {
   answers.push(says(json), says(GOOD))
   expect(await page()).toEqual({ tasks: [{ id: 't' }], after: null })
   answers.push(...Array.from({ length: 100 }, () => says(json)))
   expect(await page()).toMatchObject({ code: 'NOT_OWNER' })
 })
 
-test('asks again after the disk of a node failed: it is not that of this one', async () => {
+test("retries after a peer's disk failure", async () => {
   answers.push(asker => asker.refused(new CarillonError('STORE_FAILED', 'a disk')), says(GOOD))
   expect(await page()).toEqual({ tasks: [{ id: 't' }], after: null })
 })
 
-test('asks again after the database of a node was away', async () => {
+test("retries after a peer's database outage", async () => {
   answers.push(asker => asker.refused(new CarillonError('STORE_UNREACHABLE', 'no database')), says(GOOD))
   expect(await page()).toEqual({ tasks: [{ id: 't' }], after: null })
 })
 
-test('a page that is large from its first answer on has what it was told, and ends behind it', async () => {
+test('an oversized first response is returned whole and ends the page', async () => {
   const large = { id: 't', payload: 'x'.repeat(9 * 1024 * 1024) }
   answers.push(says(JSON.stringify({ tasks: [large], after: '2/t', ranges: ALL })))
   expect(await page()).toEqual({ tasks: [large], after: '2/t' })

@@ -10,15 +10,15 @@ test.each([
   [[-HOUR, -HOUR + 3], -HOUR + 3],
   [[HOUR, 0], 0],
   [[HOUR, -HOUR], 0],
-  // Two halves.
+  // An even split has no majority.
   [[0, HOUR, HOUR], 0],
   [[HOUR, HOUR, HOUR], HOUR],
   [[0, HOUR, HOUR, HOUR], HOUR],
-])('clocks that are ahead by %j: most are by %i', (skews, majority) => {
+])('the peer skews %j give a majority skew of %i', (skews, majority) => {
   expect(majoritySkew(skews)).toBe(majority)
 })
 
-test('of clocks that are apart some are always right, and never two that are far from each other', () => {
+test('some clock is always trusted, and trusted clocks are close if a majority agrees', () => {
   const clocks = [0, 4000, HOUR, -HOUR, 8000]
   for (let code = 0; code < clocks.length ** 4; code++) {
     const nodes = [0, 1, 2, 3].map(
@@ -37,7 +37,7 @@ test('of clocks that are apart some are always right, and never two that are far
   }
 })
 
-test('a clock at the bound does not go to and fro', () => {
+test('the wrong-clock state does not flap near the threshold', () => {
   const nearly = WRONG_MS - 100
   expect(isWrong([nearly, nearly], false)).toBe(false)
   expect(isWrong([nearly, nearly], true)).toBe(true)

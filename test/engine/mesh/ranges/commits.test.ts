@@ -1,4 +1,4 @@
-/** A position is committed when all its changes have their copies, and its caller waits for a bounded time. */
+/** A log position is committed when all its changes have enough replicas. Callers wait for a bounded time. */
 
 import { expect, test } from 'vitest'
 import { type CommitParts, Commits } from '../../../../src/engine/mesh/ranges/commits.ts'
@@ -46,7 +46,7 @@ function positionOf(...dots: ReadonlyArray<readonly [range: number, n: number]>)
 
 const TWO = positionOf([1, 4], [2, 9])
 
-test('a call is answered once, with the copies of what has least', () => {
+test('a commit reports once, with the lowest replica count of its changes', () => {
   const { commits, asked } = bed()
   const told: Array<[CarillonError | undefined, number]> = []
   commits.committed(TWO, (error, copies) => told.push([error, copies]))
@@ -61,7 +61,7 @@ test('a call is answered once, with the copies of what has least', () => {
   expect(commits.waiting).toBe(0)
 })
 
-test('without enough copies in time it is told that this is not known, and no more', () => {
+test('a commit that times out reports NOT_DURABLE once', () => {
   const { commits, asked, at } = bed()
   const told: Array<[string | undefined, number]> = []
   commits.committed(TWO, (error, copies) => told.push([error?.code, copies]))
@@ -80,7 +80,7 @@ test('without enough copies in time it is told that this is not known, and no mo
 test.each([
   ['STORE_FULL', 'no space left on device'],
   ['STORE_UNREACHABLE', 'Storage error at redis://host: no answer'],
-] as const)('a caller is told why its change is not written yet: %s', (code, why) => {
+] as const)('a commit blocked by storage reports the cause: %s', (code, why) => {
   const { commits, at } = bed({ writesWait: new CarillonError(code, why) })
   const told: Array<CarillonError | undefined> = []
   commits.committed(TWO, error => told.push(error))
@@ -91,7 +91,7 @@ test.each([
   ])
 })
 
-test('firm is what all stores have in time', () => {
+test('a position is confirmed only if all replicas store it in time', () => {
   const { commits, asked, at } = bed()
   const told: Array<[boolean, number]> = []
   commits.confirmed(TWO, (firm, copies) => told.push([firm, copies]))
@@ -106,7 +106,7 @@ test('firm is what all stores have in time', () => {
   ])
 })
 
-test('of one actor in one range only the latest change is waited for', () => {
+test('a position keeps only the latest change per actor and range', () => {
   const position = positionOf([1, 4])
   position.addAll(1, [
     { actor: 0, n: 5 },
@@ -126,7 +126,7 @@ test('of one actor in one range only the latest change is waited for', () => {
   ])
 })
 
-test('of two stores one that does not confirm is as good as down: the answer says that there is one copy', () => {
+test('with two members, a commit succeeds with one copy if the peer does not acknowledge it', () => {
   const { commits, asked, at } = bed({ copies: 'up' })
   const told: Array<[string | undefined, number]> = []
   commits.committed(positionOf([1, 4]), (error, copies) => told.push([error?.code, copies]))

@@ -1,4 +1,4 @@
-/** One table says which ranges this node owns, and what has changed of that in a turn. */
+/** Tests the table of ranges that this node owns, and its changes per turn. */
 
 import { expect, test } from 'vitest'
 import { Owners, type OwnersParts } from '../../../../src/engine/mesh/ranges/owners.ts'
@@ -21,7 +21,7 @@ function bed() {
   return { owners: new Owners(parts as unknown as OwnersParts, ORPHAN_MS), at, told }
 }
 
-test('a turn ends with the ranges that have another owner than before, each once', () => {
+test('takeChanges reports each acquired or released range once', () => {
   const { owners, told } = bed()
   expect(owners.takeChanges()).toBeUndefined()
   owners.acquire(1)
@@ -42,16 +42,16 @@ test('a turn ends with the ranges that have another owner than before, each once
   expect([owners.takeChanges(), owners.count]).toEqual([undefined, 1])
 })
 
-test('a call about a range of another node is told which one to ask', () => {
+test("the rejection for another node's range names the owner", () => {
   const { owners } = bed()
   owners.acquire(1)
   expect(owners.refusal(1)).toBeUndefined()
   expect(owners.refusal(2)).toMatchObject({ code: 'NOT_OWNER', owner: 'node there' })
-  // This node is about to acquire it.
+  // This node is about to acquire range 3.
   expect(owners.refusal(3)).toMatchObject({ code: 'NOT_OWNER', owner: undefined })
 })
 
-test('an attempt of a node that nobody knows is waited for only so long from when its range was acquired', () => {
+test('an attempt of an unknown node is awaited for a limited time after the range is acquired', () => {
   const { owners, at } = bed()
   at.now = 5000
   owners.acquire(1)

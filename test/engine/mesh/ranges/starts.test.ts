@@ -1,4 +1,4 @@
-/** Which starts of stores are over, as the views tell it. */
+/** Tests how membership views determine which process incarnations have ended. */
 
 import { expect, test } from 'vitest'
 import { EndedStarts, PAST_STARTS_MAX } from '../../../../src/engine/mesh/ranges/owners.ts'
@@ -13,7 +13,7 @@ function view(...entries: Array<readonly [store: string, startId: string, state:
   return { id: '', meshId: '', ranges: 16, replicas: 3, stores }
 }
 
-test('a start is over when its store is away, started anew, or has left', () => {
+test('an incarnation ends when its member is unreachable, restarts or leaves', () => {
   const endedStarts = new EndedStarts('me')
   endedStarts.update(view(['a', 'a1', 'live'], ['b', 'b1', 'live'], ['c', 'c1', 'live']))
   expect(['a1', 'b1', 'c1', 'x'].map(id => endedStarts.isLive(id))).toEqual([true, true, true, undefined])
@@ -23,13 +23,13 @@ test('a start is over when its store is away, started anew, or has left', () => 
   expect(endedStarts.isLive('a1')).toBe(true)
 })
 
-test('what this process began and does not know of is over', () => {
+test('the local incarnation never counts as live elsewhere', () => {
   const endedStarts = new EndedStarts('me')
   endedStarts.update(view(['a', 'me', 'live']))
   expect(endedStarts.isLive('me')).toBe(false)
 })
 
-test('of the starts that are over the latest are known, and each that a member has', () => {
+test('only current incarnations and the most recently ended ones are remembered', () => {
   const endedStarts = new EndedStarts('me')
   const idOf = (n: number): string => `${n}`.padStart(8, '0')
   const count = PAST_STARTS_MAX + 10
@@ -41,14 +41,14 @@ test('of the starts that are over the latest are known, and each that a member h
   expect(past.slice(0, 9)).toEqual(new Array(9).fill(undefined))
 })
 
-test('a start that comes back to the view is not over', () => {
+test('an incarnation that reappears in the view is live again', () => {
   const endedStarts = new EndedStarts('me')
   for (const stores of [['a'], [], ['a']])
     endedStarts.update(view(...stores.map(a => [a, 'a1', 'live'] as const)))
   expect(endedStarts.isLive('a1')).toBe(true)
 })
 
-test('a store is gone since this process first saw it so, and who was removed for ever', () => {
+test('a member is gone from when that was first observed, and a removed member since time zero', () => {
   const gone = new GoneSince(store => store === 'c')
   gone.update(view(['a', 'a1', 'live'], ['b', 'b1', 'gone']), 100)
   gone.update(view(['a', 'a1', 'gone'], ['b', 'b1', 'gone']), 200)
@@ -57,7 +57,7 @@ test('a store is gone since this process first saw it so, and who was removed fo
   expect(gone.of('a')).toBeUndefined()
 })
 
-test('a store whose node lives with another one is gone for ever, also while that one is away again', () => {
+test('a store replaced on its node counts as gone since time zero, even if the replacement is unreachable', () => {
   const gone = new GoneSince(() => false)
   const of = (old: 'live' | 'gone', other: 'live' | 'away') => {
     const { stores, ...rest } = view(['old', 'a1', old], ['other', 'a2', other])

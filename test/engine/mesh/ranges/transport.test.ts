@@ -1,4 +1,4 @@
-/** What the replication says goes over the planes of the network, whole or not at all. */
+/** Replication messages cross the network channels completely or not at all. */
 
 import { describe, expect, test } from 'vitest'
 import { Transport, type TransportHost } from '../../../../src/engine/mesh/ranges/transport.ts'
@@ -18,7 +18,7 @@ interface Sent {
   readonly frame: Uint8Array
 }
 
-/** Takes so many frames until it is drained. */
+/** A fake network that accepts only `credit` frames. */
 class NarrowNetwork implements Network {
   readonly self = 'n1'
   readonly addresses = []
@@ -74,8 +74,8 @@ function append(bytes: number): ReplicationMessage {
   }
 }
 
-describe('the transport of replication', () => {
-  test('sends what a turn has in one frame a plane, and the other side reads it', () => {
+describe('the replication transport', () => {
+  test('batches the messages of a turn into one frame per channel', () => {
     const here = bed()
     const there = bed()
     here.transport.connected('n2')
@@ -107,7 +107,7 @@ describe('the transport of replication', () => {
     expect(there.received[0]).toMatchObject({ type: 'append', range: 1 })
   })
 
-  test('drops what it has for a peer when the connection ends, and begins anew with the next', () => {
+  test('drops buffered frames when the connection closes', () => {
     const { network, transport } = bed()
     transport.send(STORES.n2, HAVE)
     transport.flush()
@@ -123,7 +123,7 @@ describe('the transport of replication', () => {
     expect(network.sent).toHaveLength(1)
   })
 
-  test('holds a bounded number of bytes for a peer that takes nothing', () => {
+  test('bounds the buffer for a peer without credit', () => {
     const { network, transport } = bed()
     transport.connected('n2')
     network.credit = 0
@@ -135,7 +135,7 @@ describe('the transport of replication', () => {
     expect(transport.dropped).toBeLessThan(40)
   })
 
-  test('ends the connection of a peer whose frames are no frames, and of nobody else', () => {
+  test('disconnects a member that sends a malformed frame, and ignores unknown peers', () => {
     const { network, transport, received } = bed()
     transport.connected('n2')
     transport.frame('n2', 'replication', Uint8Array.of(1, 2, 3))
@@ -145,7 +145,7 @@ describe('the transport of replication', () => {
     expect(received).toEqual([])
   })
 
-  test('carries contexts', () => {
+  test('carries version vectors', () => {
     const here = bed()
     const there = bed()
     here.transport.connected('n2')

@@ -15,10 +15,10 @@ const OPTIONS: HistoryOptions = {
   perTaskMax: 2,
 }
 
-describe('the history of ended runs', () => {
+describe('recent results', () => {
   let history: History
   let evictedDead: string[]
-  /** What the index has, by key, after the batches so far. */
+  /** The simulated index contents, by key. */
   let index: Map<string, Uint8Array>
   const out = new ByteWriter()
 
@@ -36,7 +36,7 @@ describe('the history of ended runs', () => {
     history.add(of, Object.assign(new Run(instant, false), { state, attempt: 1, endedAt: instant }), last)
   }
 
-  /** A batch: `meanwhile` happens after it was made and before it is written. */
+  /** Flushes to the index. `meanwhile` runs between building the batch and writing it. */
   function spill(meanwhile: () => void = () => undefined): void {
     const { ops, stored } = history.takeOps(out)
     meanwhile()
@@ -75,7 +75,7 @@ describe('the history of ended runs', () => {
     end(gone, instant)
   }
 
-  test('tasks with generated ids take their turns among the others, though nobody asks in between', () => {
+  test('evicts tasks with generated IDs in order with the others, without intervening reads', () => {
     for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at)
     end(record('e'), 4)
     endGenerated('f', 5)
@@ -87,20 +87,20 @@ describe('the history of ended runs', () => {
     expect(kept()).toEqual([])
   })
 
-  test('such tasks go by their own ages, one after the other', () => {
+  test('expires each task with a generated ID by its own age', () => {
     for (const [at, id] of ['a', 'b', 'c'].entries()) endGenerated(id, 400 * at)
     history.sweep(900)
     history.sweep(1401)
     expect(kept()).toEqual(['c'])
   })
 
-  test('such a task that had failed elsewhere is dead no more, however many complete after it', () => {
+  test('clears the dead state of a task with a generated ID that later completes', () => {
     end(record('a'), 0, 'failed')
     for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at + 1)
     expect([kept(), [...history.dead()]]).toEqual([['b', 'c', 'd'], []])
   })
 
-  test('says which dead tasks are kept no longer, by count and by age', () => {
+  test('reports dead tasks that are evicted by count or age', () => {
     for (const [at, id] of ['a', 'b', 'c'].entries()) end(record(id), at, 'failed')
     expect(evictedDead).toEqual(['a'])
     history.sweep(5001)
@@ -110,7 +110,7 @@ describe('the history of ended runs', () => {
     expect(history.deadCount).toBe(1)
   })
 
-  test('forgets what is too old, and deletes it from the index', () => {
+  test('removes expired results from memory and the index', () => {
     end(record('a'), 0)
     spill()
     end(record('b'), 500)
@@ -120,7 +120,7 @@ describe('the history of ended runs', () => {
     expect(index.size).toBe(1)
   })
 
-  test('what was removed does not count: as many as may be are kept', () => {
+  test('does not count removed results against the limit', () => {
     for (let round = 0; round < 100; round++) {
       for (const id of ['a', 'b', 'c']) end(record(id), round)
       expect(kept()).toEqual(['a', 'b', 'c'])
@@ -133,7 +133,7 @@ describe('the history of ended runs', () => {
     expect(index.size).toBe(2)
   })
 
-  test('deletes in the next batch what is evicted while a batch writes it', () => {
+  test('deletes a result in the next flush if it is evicted during a flush', () => {
     for (const id of ['a', 'b', 'c']) end(record(id), 1)
     spill(() => {
       for (const id of ['d', 'e']) end(record(id), 2)
@@ -146,7 +146,7 @@ describe('the history of ended runs', () => {
     expect(kept()).toEqual(['d', 'e'])
   })
 
-  test('deletes in the next batch a kept run of a recurring task that goes while a batch writes it', () => {
+  test('deletes a run of a recurring task in the next flush if it is evicted during a flush', () => {
     const task = record('a', true)
     end(task, 1, 'completed', false)
     end(task, 2, 'failed', false)
@@ -162,7 +162,7 @@ describe('the history of ended runs', () => {
     expect(index.size).toBe(0)
   })
 
-  test('knows after a restart what the index has, and lets the oldest go by when they ended', () => {
+  test('reloads results after a restart and evicts them by end time', () => {
     for (const [id, at] of [
       ['c', 5],
       ['a', 6],
@@ -178,7 +178,7 @@ describe('the history of ended runs', () => {
     expect(index.size).toBe(3)
   })
 
-  test('the same run ends twice, as a replay has it: it is kept once, and written over', () => {
+  test('overwrites a run that is recorded twice, as in a replay', () => {
     const task = record('a', true)
     end(task, 1, 'failed', false)
     end(task, 1, 'completed', false)

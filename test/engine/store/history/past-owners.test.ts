@@ -5,7 +5,7 @@ import type { StoreOp } from '../../../../src/ports/store.ts'
 const MINUTE = 60_000
 const DAY = 86_400_000
 
-/** A disk that has what was written, in order. */
+/** A minimal sorted key-value store. */
 class Disk {
   readonly entries = new Map<string, Uint8Array>()
 
@@ -38,13 +38,13 @@ function open(): PastOwners {
   return owners
 }
 
-test('tells who owned a range, but not for the time in which this store was down', async () => {
+test('past owners are known except for periods when this node was down', async () => {
   const from = now
   let owners = open()
   owners.note(4, range => (range < 2 ? 'a' : 'b'))
   now += 10 * MINUTE
   owners.note(4, range => (range === 3 ? undefined : 'b'))
-  // Not written yet.
+  // These entries are still only in memory.
   expect(await owners.ownerAt(0, from + MINUTE)).toBe('a')
   expect(await owners.ownerAt(0, now)).toBe('b')
   expect(await owners.ownerAt(3, now)).toBeUndefined()
@@ -62,7 +62,7 @@ test('tells who owned a range, but not for the time in which this store was down
   expect(await owners.ownerAt(1, now + MINUTE)).toBe('c')
 })
 
-test('keeps so many changes a day, and says nothing of what it left out; the owners of today outlast the old ones', async () => {
+test('ownership changes are capped per day, omitted ones are unknown, and current owners never expire', async () => {
   const owners = open()
   now = Math.ceil(now / DAY) * DAY
   for (let i = 0; i < 300; i++, now += MINUTE) owners.note(1, () => `n${i}`)

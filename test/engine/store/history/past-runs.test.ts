@@ -18,7 +18,7 @@ import { definition, StoreBed } from '../test-bed.ts'
 const HOUR = 3_600_000
 const DAY = 24 * HOUR
 
-describe('past runs', () => {
+describe('run history', () => {
   let bed: StoreBed
   let isOpen: boolean
 
@@ -36,7 +36,7 @@ describe('past runs', () => {
     if (isOpen && bed.isAlive) await bed.close()
   })
 
-  /** A task is made, and ends with its first run. */
+  /** Creates a task and finishes its only run. */
   function end(
     id: string,
     state: RunState = 'completed',
@@ -79,7 +79,7 @@ describe('past runs', () => {
     return count
   }
 
-  test('have their notes written in slices, each as it is by then, and at the end all at once', async () => {
+  test('writes the latest notes in slices, or in one batch without a slice size', async () => {
     await open()
     const { past } = bed.tasks.history
     const note = (id: string, text: string) =>
@@ -98,7 +98,7 @@ describe('past runs', () => {
     expect(slices.slice(4)).toEqual([['newer', ...Array(199).fill('last')]])
   })
 
-  test('keeps a run that ends while those before it are being written', async () => {
+  test('keeps a run that finishes during a flush', async () => {
     await open()
     end('a')
     const { past } = bed.tasks.history
@@ -109,7 +109,7 @@ describe('past runs', () => {
     expect(await listed()).toEqual(['b'])
   })
 
-  test('are listed newest first, wherever they are: in memory, on the disk, or read from the journal', async () => {
+  test('lists runs newest first from memory, the index and the replayed journal', async () => {
     await open()
     const ids = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'i', 'j']
     for (const id of ids) {
@@ -128,7 +128,7 @@ describe('past runs', () => {
     expect(await bed.run(completed())).toBe(9)
   })
 
-  test('are told as of the ranges that are asked for', async () => {
+  test('filters runs by range', async () => {
     await open()
     const ids = ['a', 'b', 'c', 'd', 'e', 'f']
     for (const id of ids) end(id)
@@ -137,7 +137,7 @@ describe('past runs', () => {
     for (const range of [0, 1]) expect((await listed({ ranges: new Set([range]) })).sort()).toEqual(of(range))
   })
 
-  test('go when they are old, failures last, and counts with them', async () => {
+  test('expires old runs, and keeps failures and counts longest', async () => {
     await open({ othersMs: 2 * HOUR, failedMs: DAY })
     end('done')
     end('failed', 'failed')
@@ -158,7 +158,7 @@ describe('past runs', () => {
     expect(await bed.run(completed())).toBe(0)
   })
 
-  test('keep their notes for as long as they last, also while they are in the journal only', async () => {
+  test('retains the notes of a run that is still only in the journal', async () => {
     await open({ othersMs: 365 * DAY, failedMs: HOUR })
     const { past } = bed.tasks.history
     const place = { range: bed.tasks.rangeOf('done'), id: 'done', instant: bed.clock.now() }
@@ -172,7 +172,7 @@ describe('past runs', () => {
     expect(notes?.lines).toEqual([{ at: 1, line: 'sent' }])
   })
 
-  test('of a busy handler are whole up to a number, and the newest of each minute; all are counted', async () => {
+  test('samples a busy handler beyond the hourly limit, but counts every run', async () => {
     await open({ hourMax: 4, minuteMax: 1 })
     const at = Math.ceil(bed.clock.now() / HOUR) * HOUR
     await bed.clock.advanceBy(at - bed.clock.now())
@@ -199,14 +199,14 @@ describe('past runs', () => {
     expect(await bed.run(completed())).toBe(16)
   })
 
-  test('that were driven again are kept like the failure before', async () => {
+  test('always retains manually retried runs', async () => {
     await open({ hourMax: 1, minuteMax: 0 })
     for (const id of ['a', 'b', 'c']) end(id)
     end('again', 'completed', { retryRound: 1 })
     expect((await listed()).toSorted()).toEqual(['a', 'again'])
   })
 
-  test('of a store of an earlier version say when recurring tasks succeeded last, before they go', async () => {
+  test('migrates last successes from an older store before its runs expire', async () => {
     await open({ othersMs: HOUR })
     const { tasks, clock } = bed
     const made = definition('backup', { recurring: true })
@@ -243,7 +243,7 @@ describe('past runs', () => {
     expect(await bed.run(found)).toMatchObject([{ startedAt, took: [400] }])
   })
 
-  test('take no more room than they may, failures last', async () => {
+  test('stays within its size limit and evicts failures last', async () => {
     await open({ bytesMax: 3000 })
     for (let i = 0; i < 40; i++) end(`task${i}`, i % 10 === 0 ? 'failed' : 'completed')
     await bed.settle()
@@ -258,7 +258,7 @@ describe('past runs', () => {
     expect(sizes.reduce((sum, bytes) => sum + bytes, 0)).toBeLessThanOrEqual(3000)
   })
 
-  test('of another store are refused when they are not what they say', () => {
+  test('rejects corrupt or inconsistent runs from another node', () => {
     const random = new SeededRandom('past runs')
     const run = Object.assign(new Run(5, false), { state: 'completed', endedAt: 9 })
     const ended = { taskId: 'a', name: 'mail', range: 1, life: 7, firstLife: true, recurring: false, run }
@@ -276,7 +276,7 @@ describe('past runs', () => {
       bytes[at] = (bytes[at] as number) ^ (1 + Math.floor(random.float() * 255))
       try {
         copiedFrom(given(classOf(DAY, false), place, bytes))
-        // Only the beginning of the start id has no checksum.
+        // Only the start ID prefix is outside the checksum.
         expect(at).toBeLessThan(5)
       } catch (error) {
         expect((error as Error).name).toBe('CorruptBytes')

@@ -7,7 +7,10 @@ import {
   zonesOf,
 } from '../../../../../src/engine/mesh/ranges/placement/bounded-loads.ts'
 
-/** The oracle: a store that would get more than its members gets all of them, the others share the rest, and so on. */
+/**
+ * The reference implementation. A member's share is capped at one replica of every range, and the excess is
+ * redistributed repeatedly.
+ */
 function sharesInTurns(weights: readonly number[], ranges: number, places: number): number[] {
   const shares = new Array<number>(weights.length).fill(-1)
   for (;;) {
@@ -38,13 +41,13 @@ describe('zonesOf', () => {
     ['fewer zones', ['a', 'b', 'b', 'a', 'b'], 3, [1, 1], 1],
     ['a zone that runs out', ['a', 'b', 'b', 'b', 'b'], 4, [1, 3], 0],
     ['all members', ['a', 'b', 'b'], 3, [1, 2], 0],
-  ])('gives the places out in turns: %s', (_case, names, places, base, extra) => {
+  ])('assigns replica slots to zones round-robin: %s', (_case, names, places, base, extra) => {
     const zones = zonesOf(names, places)
     expect([...zones.base]).toEqual(base)
     expect(zones.extra).toBe(extra)
   })
 
-  test('can always give out the extra ones', () => {
+  test('always has enough zones for the extra slots', () => {
     fc.assert(
       fc.property(fc.array(fc.constantFrom('a', 'b', 'c', 'd'), { minLength: 1 }), fc.nat(), (names, n) => {
         const places = 1 + (n % names.length)
@@ -57,13 +60,13 @@ describe('zonesOf', () => {
 })
 
 describe('placeBounds', () => {
-  test('are a quarter above the share by weight, with no member twice in one list', () => {
+  test('are 25% above the weighted share, capped at one replica per range', () => {
     fc.assert(
       fc.property(weights, ranges, fc.integer({ min: 1, max: 5 }), (weights, ranges, replicas) => {
         const places = Math.min(replicas, weights.length)
         const bounds = placeBounds(weights, own(weights.length, places), ranges, places)
         sharesInTurns(weights, ranges, places).forEach((share, i) => {
-          // Shares are in 65,536ths: they may be that much lower.
+          // Shares are rounded down to multiples of 1/65,536.
           expect(bounds[i]).toBeLessThanOrEqual(Math.min(ranges, Math.ceil((1 + EPSILON) * share + 1e-9)))
           expect(bounds[i]).toBeGreaterThanOrEqual(
             Math.min(ranges, Math.ceil((1 + EPSILON) * (share - 0.01))),
@@ -95,7 +98,7 @@ describe('placeBounds', () => {
     expect([...placeBounds(weights, zonesOf(names, places), 256, places)]).toEqual(bounds)
   })
 
-  test('leave room for every place, whatever the weights and zones', () => {
+  test('leave room for every replica with any weights and zones', () => {
     const zoned = fc.array(fc.tuple(fc.integer({ min: 1, max: 100 }), fc.constantFrom('a', 'b', 'c', 'd')), {
       minLength: 1,
       maxLength: 30,

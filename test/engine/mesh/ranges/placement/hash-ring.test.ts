@@ -17,7 +17,7 @@ function walked(ring: Ring, range: number, count = Number.POSITIVE_INFINITY): nu
   return members
 }
 
-/** The oracle, without a ring: the distances from the range to the nearest place of each store, sorted. */
+/** The reference implementation. Sorts members by the distance from the range to their nearest virtual node. */
 function byDistance(stores: readonly { store: string; weight: number }[], range: number, ranges: number) {
   const from = BigInt(range) * (2n ** 32n / BigInt(ranges))
   const distances = stores.map(({ store, weight }, member) => {
@@ -32,7 +32,7 @@ function byDistance(stores: readonly { store: string; weight: number }[], range:
 }
 
 describe('Ring', () => {
-  test('meets the stores in the order of their distance from each range, also around the end', () => {
+  test('visits members by distance from the range, with wraparound', () => {
     fc.assert(
       fc.property(
         arbitraryStores({ max: 12, weightMax: 3 }),
@@ -48,16 +48,16 @@ describe('Ring', () => {
     )
   })
 
-  test('goes on from the very start of the ring in the last range', () => {
+  test('wraps around from the last range to the start of the ring', () => {
     for (let mesh = 0; mesh < 200; mesh++) {
       const stores = [3, 2, 1].map(i => storeOf(3 * mesh + i)).sort(byId)
-      // The last arc of 64 has about three virtual nodes, of 65,536 hardly ever one.
+      // The last arc holds about three virtual nodes with 64 ranges, and rarely any with 65,536.
       for (const ranges of [64, 65_536])
         expect(walked(new Ring(stores, ranges), ranges - 1)).toEqual(byDistance(stores, ranges - 1, ranges))
     }
   })
 
-  test('stops a walk when told, and the next one starts anew', () => {
+  test('stops a walk on request without affecting the next walk', () => {
     const ring = new Ring(storesOf(9).sort(byId), 4)
     const all = walked(ring, 1)
     expect(all.toSorted()).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8])
@@ -88,17 +88,17 @@ describe('Ring', () => {
     )
   })
 
-  test('without members has none to meet', () => {
+  test('visits nothing when it has no members', () => {
     expect(walked(new Ring([], 8), 7)).toEqual([])
   })
 
-  test('meets stores first in proportion to their weights', () => {
+  test('visits members first in proportion to their weights', () => {
     const ranges = 65_536
     const ring = new Ring(storesOf(4, i => ({ weight: i + 1 })).sort(byId), ranges)
     const weights = storesOf(4, i => ({ weight: i + 1 })).sort(byId)
     const first = new Array<number>(4).fill(0)
     for (let range = 0; range < ranges; range++) first[walked(ring, range, 1)[0] as number]! += 1
-    // 64 places vary by an eighth; four deviations of the lightest are a half.
+    // With 64 virtual nodes, the standard deviation of a share is 1/8. Allow four deviations.
     weights.forEach(({ weight }, member) => {
       const share = (first[member] as number) / ((ranges * weight) / 10)
       expect(Math.abs(share - 1)).toBeLessThan(0.5)
@@ -113,11 +113,11 @@ describe('virtualNodes', () => {
     [1, 8192, VIRTUAL_NODES / 2],
     [100, 40_960, 10 * VIRTUAL_NODES],
     [1, 10_000_000, 1],
-  ])('of weight %d in %d are %d', (weight, weightOfAll, count) => {
+  ])('a weight of %d out of %d gets %d', (weight, weightOfAll, count) => {
     expect(virtualNodes(weight, weightOfAll, 0)).toBe(count)
   })
 
-  test('are within the total, and fewer in a greater ring, one at a time and not for all at once', () => {
+  test('stay near the total limit and decrease gradually as the ring grows', () => {
     const hashes = Array.from({ length: 2000 }, (_, i) => mixed32(i + 1))
     let before = hashes.map(hash => virtualNodes(5, 10_000, hash))
     for (let weightOfAll = 10_000; weightOfAll < 10_400; weightOfAll += 5) {

@@ -48,7 +48,7 @@ function withState(stores: readonly RingStore[], state: RingStore['state'], whic
 }
 
 describe('Placement', () => {
-  test('has R distinct stores that are not gone in the list of every range, and stand-ins that are live', () => {
+  test('gives each range R distinct members that are not gone, plus live temporary replicas', () => {
     fc.assert(
       fc.property(roster, arbitraryOptions, (stores, options) => {
         const placement = new Placement(stores, options)
@@ -71,7 +71,7 @@ describe('Placement', () => {
     )
   })
 
-  test('has all stores in each list when there are no more than R', () => {
+  test('uses all members for each range when there are at most R', () => {
     const stores = storesOf(3)
     for (const list of tableOf(new Placement(stores, options({ replicas: 3 }))))
       expect(list.toSorted()).toEqual(ids(stores).toSorted())
@@ -81,7 +81,7 @@ describe('Placement', () => {
     ])
   })
 
-  test('asks nothing of the order of the stores', () => {
+  test('does not depend on the order of the members', () => {
     fc.assert(
       fc.property(
         roster.chain(stores =>
@@ -95,7 +95,7 @@ describe('Placement', () => {
     )
   })
 
-  test('keeps everyone within a quarter of its share, of places and of ranges owned', () => {
+  test('keeps each member at most a quarter above its share of replicas and owned ranges', () => {
     fc.assert(
       fc.property(arbitraryStores({ max: 40 }), arbitraryOptions, (stores, drawn) => {
         const placement = new Placement(stores, { ...drawn, ownership: 'spread' })
@@ -110,7 +110,7 @@ describe('Placement', () => {
     )
   })
 
-  test('gives places and ranges owned by weight', () => {
+  test('assigns replicas by weight', () => {
     const stores = storesOf(12, i => ({ weight: i < 6 ? 1 : 3 }))
     const placement = new Placement(stores, options({ ranges: 4096, replicas: 2 }))
     const placesOf = (weight: number) =>
@@ -121,7 +121,7 @@ describe('Placement', () => {
     expect(placesOf(3) / placesOf(1)).toBeLessThan(3.8)
   })
 
-  test('has as many zones in each list as there are', () => {
+  test('spreads each replica list over as many zones as possible', () => {
     fc.assert(
       fc.property(arbitraryStores({ zones: ['a', 'b', 'c', 'd'] }), arbitraryOptions, (stores, options) => {
         const placement = new Placement(stores, options)
@@ -134,13 +134,13 @@ describe('Placement', () => {
     )
   })
 
-  test('takes two stores of one node for one zone, where there are other nodes', () => {
+  test('avoids two replicas on the same node when other nodes exist', () => {
     const stores = [...storesOf(4), storeOf(9, { node: 'node-0' })]
     for (const list of tableOf(new Placement(stores, options())))
       expect(new Set(list.map(id => stores.find(({ store }) => store === id)?.node)).size).toBe(3)
   })
 
-  test('moves ownership, and no data, when a store is away', () => {
+  test('moves ownership but no data when a member is unreachable', () => {
     fc.assert(
       fc.property(
         arbitraryStores({ max: 30, weightMax: 3, zones: ['', 'a', 'b'] }),
@@ -162,7 +162,7 @@ describe('Placement', () => {
     )
   })
 
-  test('moves of the data what a gone store had, and hardly more', () => {
+  test('moves little more than the data of a gone member', () => {
     const stores = storesOf(20)
     const before = new Placement(stores, options({ ranges: 1024 }))
     for (const [i, { store }] of stores.entries()) {
@@ -178,7 +178,7 @@ describe('Placement', () => {
     }
   })
 
-  test('is the same for a store that is gone and one that was never there, but for W', () => {
+  test('places replicas as if a gone member had never joined', () => {
     fc.assert(
       fc.property(
         arbitraryStores({ zones: ['', 'a'] }),
@@ -204,14 +204,17 @@ describe('Placement', () => {
     [4, 5, 3],
     [9, 2, 2],
     [9, 1, 1],
-  ])('of a roster of %d with R = %d has W = %d, whoever is up', (count, replicas, quorum) => {
-    for (const state of ['live', 'away', 'gone'] as const) {
-      const stores = withState(storesOf(count), state, i => i > 0)
-      expect(new Placement(stores, options({ replicas })).quorum).toBe(quorum)
-    }
-  })
+  ])(
+    '%d members with %d replicas have a write quorum of %d, regardless of liveness',
+    (count, replicas, quorum) => {
+      for (const state of ['live', 'away', 'gone'] as const) {
+        const stores = withState(storesOf(count), state, i => i > 0)
+        expect(new Placement(stores, options({ replicas })).quorum).toBe(quorum)
+      }
+    },
+  )
 
-  test('adds the next live stores of the walk while fewer than W of a list are live', () => {
+  test('adds the next live members on the ring while a list lacks a live write quorum', () => {
     const stores = storesOf(6)
     const before = new Placement(stores, options())
     const away = before.list(5).slice(0, 2)
@@ -224,7 +227,7 @@ describe('Placement', () => {
     expect(list.length).toBe(4)
     expect(list.filter(({ state }) => state === 'live').length).toBe(2)
     expect(after.owner(5)).toBe(list[2])
-    // The stand-in is away, too: the next one takes its place, and the stand-in is not kept.
+    // If the temporary replica also becomes unreachable, the next member replaces it.
     const three = [...away.map(({ store }) => store), list[3]?.store]
     const third = new Placement(
       withState(stores, 'away', i => three.includes(stores[i]?.store)),
@@ -234,7 +237,7 @@ describe('Placement', () => {
     expect(ids(third.list(5))).not.toContain(list[3]?.store)
   })
 
-  test('passes over a store that is not ready, and has no owner if none is', () => {
+  test('skips members that are not ready when it chooses an owner', () => {
     const placement = new Placement(storesOf(5), options())
     const [first, second] = placement.list(3)
     expect(placement.owner(3)).toBe(first)
@@ -248,7 +251,7 @@ describe('Placement', () => {
     expect(away.list(3).length).toBe(3)
   })
 
-  test('without stores has empty lists', () => {
+  test('has empty replica lists without members', () => {
     for (const stores of [[], withState(storesOf(2), 'gone', () => true)]) {
       const placement = new Placement(stores, options())
       expect(placement.list(63)).toEqual([])
@@ -256,7 +259,7 @@ describe('Placement', () => {
     }
   })
 
-  test('knows the ranges of each store, stand-ins included', () => {
+  test('lists the ranges of each member, including temporary replicas', () => {
     fc.assert(
       fc.property(roster, arbitraryOptions, (stores, options) => {
         const placement = new Placement(stores, options)
@@ -269,7 +272,7 @@ describe('Placement', () => {
     )
   })
 
-  test('refuses what cannot be placed', () => {
+  test('rejects invalid options and members', () => {
     const refused: [readonly RingStore[], Partial<PlacementOptions>][] = [
       [[], { ranges: 100 }],
       [[], { ranges: 2 ** 17 }],
@@ -287,7 +290,7 @@ describe('Placement', () => {
 })
 
 describe("Placement with ownership 'single'", () => {
-  test('has one list for all ranges, and its first live store acts for all', () => {
+  test('uses one replica list, whose first live member owns all ranges', () => {
     const stores = storesOf(7)
     const single = options({ ownership: 'single' })
     const before = new Placement(stores, single)
@@ -308,20 +311,20 @@ describe("Placement with ownership 'single'", () => {
     expect(two.list(9).length).toBe(4)
   })
 
-  test('has the stores in each place by weight', () => {
+  test('chooses the first member in proportion to weight', () => {
     let heavyFirst = 0
     for (let i = 0; i < 400; i++) {
       const stores = [storeOf(2 * i, { weight: 3 }), storeOf(2 * i + 1)]
       heavyFirst +=
         new Placement(stores, options({ ownership: 'single', ranges: 1 })).list(0)[0]?.weight === 3 ? 1 : 0
     }
-    // Three of four; the deviation is 2.2 %.
+    // The expected share is 75%, with a standard deviation of 2.2%.
     expect(Math.abs(heavyFirst / 400 - 0.75)).toBeLessThan(0.1)
   })
 })
 
 describe('moved', () => {
-  test('gives for each range the stores that joined and left, and its owner', () => {
+  test('reports the added replicas, removed replicas and owner of each range', () => {
     fc.assert(
       fc.property(roster, roster, arbitraryOptions, (stores, others, options) => {
         const [before, after] = [new Placement(stores, options), new Placement(others, options)]
@@ -339,12 +342,15 @@ describe('moved', () => {
     )
   })
 
-  test('tells nothing of two equal views', () => {
+  test('reports no moves between equal views', () => {
     const stores = storesOf(5)
     expect(new Placement(stores, options()).moved(new Placement(stores.toReversed(), options()))).toEqual([])
   })
 
-  /** A chain of joins and leaves; what moved, over what had to: the places the joined one has, or the left one had. */
+  /**
+   * Applies random joins and leaves. Returns the ratio of actual moves to the minimum, which is the share of the
+   * joining or leaving member.
+   */
   function chain(
     seed: number,
     count: number,
@@ -370,7 +376,7 @@ describe('moved', () => {
       const ranges = where.rangesOf(other.store)
       moved.places += moves.reduce((sum, { joined }) => sum + joined.length, 0)
       moved.owners += moves.filter(({ owner, ownerBefore }) => owner?.store !== ownerBefore?.store).length
-      // If all stores are in each list, no store can take the places of one that leaves.
+      // If every list contains all members, a leave requires no moves.
       least.places += after.places < before.places ? 0 : ranges.length
       least.owners += ranges.filter(range => where.owner(range)?.store === other.store).length
       before = after
@@ -384,7 +390,7 @@ describe('moved', () => {
     [32, 1024, 1.05, 1.2],
     [100, 1024, 1.15, 1.75],
   ])(
-    'is near the least over chains of joins and leaves around %d stores, %d ranges',
+    'stays near the minimum during joins and leaves with about %d members and %d ranges',
     (count, ranges, places, owners) => {
       for (let seed = 1; seed <= 3; seed++) {
         const ratio = chain(seed, count, ranges, 60)
@@ -395,7 +401,7 @@ describe('moved', () => {
   )
 })
 
-test('is the same in another process, given the stores in another order', () => {
+test('placement is identical in another process with the members in a different order', () => {
   const stores = storesOf(11, i => ({ weight: 1 + (i % 3), zone: i % 4 === 0 ? '' : `zone-${i % 4}` }))
   const seen = withState(stores, 'away', i => i % 5 === 2)
   const here = digestOf(new Placement(seen, options({ ranges: 512 })))
@@ -413,6 +419,6 @@ test('is the same in another process, given the stores in another order', () => 
     encoding: 'utf8',
   })
   expect(there.trim()).toBe(here)
-  // Nodes of two versions in one mesh must agree too: another digest is another placement, and moves data.
+  // Different versions in one mesh must also agree. A changed digest means that data would move.
   expect(here).toBe('190aa1c79aee4396')
 })

@@ -45,7 +45,10 @@ function counts(size: number, members: Iterable<number>): number[] {
   return out
 }
 
-/** The oracle: in turns, one place of each zone before a second of any, from whole lists; without swaps, so it may fail. */
+/**
+ * The reference implementation fills each list round-robin by zone. It makes no swaps, so it returns undefined for some
+ * inputs.
+ */
 function greedy({ ring, zoneNames, ranges, places }: Case, bounds: Int32Array): number[][] | undefined {
   const loads = new Map<number, number>()
   const lists: number[][] = []
@@ -86,7 +89,7 @@ const zoned = arbitraryStores({ weightMax: 4, zones: ['', 'a', 'b', 'c', 'd'] })
 const replicas = fc.integer({ min: 1, max: 5 })
 
 describe('listsOf', () => {
-  test('takes the members that the walk meets, like the judge without swaps and counts of zones', () => {
+  test('matches the greedy reference implementation', () => {
     let judged = 0
     fc.assert(
       fc.property(zoned, arbitraryRanges, replicas, fc.boolean(), (stores, ranges, replicas, bounded) => {
@@ -105,7 +108,7 @@ describe('listsOf', () => {
     expect(judged).toBeGreaterThan(200)
   })
 
-  test('has distinct members in every list, in the order of the walk, and no member above the bound', () => {
+  test('lists distinct members in ring order, within their load bounds', () => {
     const stores = arbitraryStores({ weightMax: 9 })
     fc.assert(
       fc.property(stores, arbitraryRanges, replicas, (stores, ranges, replicas) => {
@@ -129,7 +132,7 @@ describe('listsOf', () => {
     )
   })
 
-  test('keeps bounds without any room to spare, by swaps', () => {
+  test('uses swaps to meet bounds that have no slack', () => {
     fc.assert(
       fc.property(arbitraryStores({ max: 12 }), arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
@@ -164,7 +167,7 @@ describe('listsOf', () => {
     )
   })
 
-  test('keeps the bound with zones too', () => {
+  test('respects the load bounds with zones', () => {
     fc.assert(
       fc.property(zoned, arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)
@@ -178,8 +181,8 @@ describe('listsOf', () => {
     )
   })
 
-  test('gives the bound up before the zones', () => {
-    // Zone b is one store without a bound: each list has it all the same.
+  test('prefers zone diversity over the load bound', () => {
+    // The only member of zone b has a bound of zero, but must still be in every list.
     const it = caseOf(
       storesOf(5, i => ({ zone: i === 2 ? 'b' : 'a' })),
       32,
@@ -191,7 +194,7 @@ describe('listsOf', () => {
     for (const list of lists) expect(list).toContain(alone)
   })
 
-  test('gives the bound up before distinctness', () => {
+  test('prefers distinct members over the load bound', () => {
     const it = caseOf(storesOf(3), 32, 3)
     const lists = rows(it, listsOf(it.ring, it.zones, 32, 3, new Int32Array(3).fill(1)))
     for (const list of lists) expect(list.toSorted()).toEqual([0, 1, 2])
@@ -199,7 +202,7 @@ describe('listsOf', () => {
 })
 
 describe('ownersOf', () => {
-  test('takes one of each list, and no member above the bound', () => {
+  test('chooses one owner from each list, within the load bounds', () => {
     fc.assert(
       fc.property(arbitraryStores({}), arbitraryRanges, replicas, (stores, ranges, replicas) => {
         const it = caseOf(stores, ranges, replicas)

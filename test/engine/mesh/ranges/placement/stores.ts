@@ -1,4 +1,4 @@
-/** Stores for the tests of the ring, and what may be drawn of them. */
+/** Member fixtures and fast-check generators for the placement tests. */
 
 import fc from 'fast-check'
 import type { RingStore } from '../../../../../src/engine/mesh/ranges/placement/placement.ts'
@@ -21,7 +21,7 @@ interface Drawn {
   readonly states?: readonly RingStore['state'][]
 }
 
-/** 1 to `max` stores of any numbers; by default all live, of weight 1 and without a zone. */
+/** Generates 1 to `max` distinct members. By default they are live, with weight 1 and no zone. */
 export function arbitraryStores({ max = 24, weightMax = 1, zones = [''], states = ['live'] }: Drawn = {}) {
   return fc.uniqueArray(
     fc

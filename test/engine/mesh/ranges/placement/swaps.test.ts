@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Swap, swapsFor } from '../../../../../src/engine/mesh/ranges/placement/replica-lists.ts'
 
-/** Each range has one of its possible members: its owner. */
+/** An assignment of each range to one of its allowed members. */
 interface Table {
   readonly allowed: readonly (readonly number[])[]
   readonly held: readonly (number | undefined)[]
@@ -21,7 +21,7 @@ function way({ allowed, held, bounds }: Table, wanted: readonly number[]): Swap[
   })
 }
 
-/** The oracle: can each range get one of its members within the bounds? */
+/** Checks by brute force whether an assignment within the bounds exists. */
 function possible({ allowed, bounds }: Table, range = 0, loads = bounds.map(() => 0)): boolean {
   if (range === allowed.length) return true
   return (allowed[range] as readonly number[]).some(member => {
@@ -34,7 +34,7 @@ function possible({ allowed, bounds }: Table, range = 0, loads = bounds.map(() =
   })
 }
 
-test('finds the shortest way to a member with room, the last swap first', () => {
+test('finds the shortest swap chain to a member with capacity, last swap first', () => {
   const allowed = [
     [0, 1],
     [1, 2],
