@@ -95,7 +95,7 @@ test('both sides of a partition may run a task, and replicas converge afterwards
   for (let range = 0; range < RANGES; range++) expect(bed.actingFor(range)).toHaveLength(1)
 })
 
-test('a new owner lets an attempt on a live node finish', async () => {
+test('trace 21: a new owner lets an attempt on a live node finish', async () => {
   bed = new MeshBed(3)
   bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
   await bed.found()

@@ -5,7 +5,7 @@ import { type BedNode, MeshBed, RANGES } from './bed.ts'
 
 // The owner must notify all replicas when it retires a list. Otherwise they retain finished records for a day. It must
 // also not delete an old list in the same step, or the replicas would send that list back in an endless loop.
-test('all replicas of a range learn that a former replica list is retired', async () => {
+test('trace 61: all replicas of a range learn that a former replica list is retired', async () => {
   const bed = new MeshBed(3)
   await bed.found()
   await bed.restart(bed.add())

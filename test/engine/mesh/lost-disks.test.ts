@@ -12,7 +12,7 @@ afterEach(async () => {
 
 // A and then B return with empty disks. The former replica list A, B, C must not wait for their old stores. Otherwise
 // it loses its quorum, and for 24 hours no new owner can confirm that its data is complete.
-test('tasks run on time and owners stay confirmed when every disk is lost in turn', async () => {
+test('trace 49: tasks run on time and owners stay confirmed when every disk is lost in turn', async () => {
   bed = new MeshBed(3, { segmentChangesMax: 8 })
   bed.handle('work')
   await bed.found()

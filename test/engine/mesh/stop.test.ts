@@ -6,7 +6,7 @@ import { BEGAN_AT, MeshBed } from './bed.ts'
 // A handler returns during the grace period. If the node exited before replicating the outcome, another node would
 // repeat the run. With the first seed, the new owner was not among the replicas that had the outcome.
 test.each(['stop', 'stop8', 'another'])(
-  'runs that finish during shutdown are not repeated, despite slow replication (seed %s)',
+  'trace 57: runs that finish during shutdown are not repeated, despite slow replication (seed %s)',
   async seed => {
     const bed = new MeshBed(3, { seed })
     bed.handle('work', (_run, node) => node.sleep(500))

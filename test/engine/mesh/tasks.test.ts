@@ -197,7 +197,7 @@ function idsOf(name: string): string[] {
 describe('a mesh that grows and shrinks', () => {
   // A former replica retains a record with an open run. The run finishes, and the current replicas prune it. When the
   // former replica rejoins the list, it must drop the stale run instead of running it again.
-  test('does not repeat a run that finished while a returning replica was out of the list', async () => {
+  test('trace 47: does not repeat a run that finished while a returning replica was out of the list', async () => {
     bed = new MeshBed(3)
     bed.handle('flaky', run => {
       if (run.attempt === 1) throw new Error('not yet')

@@ -45,7 +45,7 @@ test('a run that a merge removes is withdrawn, reported and not restarted', () =
 // Node A is replaced during a run, and owner B starts the next attempt without journaling it yet. A copy of the record
 // would attribute that attempt to A's dead incarnation. A's new store could then start the run again while B still
 // executes it.
-test('local attempts are journaled before their record is copied', () => {
+test('trace 73: local attempts are journaled before their record is copied', () => {
   const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
   const begun = (instant: number, place: LiveRun['place']): LiveRun =>
     Object.assign(new LiveRun(record, instant, true), { state: 'running', attempt: 2, actor: 1, n: 1, place })

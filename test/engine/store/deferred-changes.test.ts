@@ -170,7 +170,7 @@ describe('deferred changes', () => {
 
   // A retried request creates the task on both sides of a partition. If a replica skipped the other side's creation and
   // completion, its own record would stay open and could run again.
-  test('finish a record that the other side of a partition created', async () => {
+  test('trace 69: finish a record that the other side of a partition created', async () => {
     const trio = new Trio()
     await trio.open()
     // Both sides created the task from the same retried request.
@@ -193,7 +193,7 @@ describe('deferred changes', () => {
 
   // Both sides of a partition run the first occurrence of a task. If a replica pruned the finished run before applying
   // the other side's deferred start, that start would reopen the run.
-  test('do not reopen a run that finished on the other side of a partition', async () => {
+  test('trace 71: do not reopen a run that finished on the other side of a partition', async () => {
     const trio = new Trio()
     await trio.open()
     const { writer, late, prompt, rooms } = trio
@@ -226,7 +226,7 @@ describe('deferred changes', () => {
 
   // A task finishes and is recreated, and a replica journals the drop of the first generation last. The drop must name
   // its generation, or replay would delete the new task.
-  test('apply to a later generation even after it was evicted from memory', async () => {
+  test('trace 68: apply to a later generation even after it was evicted from memory', async () => {
     const trio = new Trio()
     await trio.open()
     const { rooms, late, prompt } = trio

@@ -148,7 +148,7 @@ describe('a store on a disk that is full', () => {
   })
 })
 
-describe('a store whose disk fails to sync', () => {
+describe('trace 24: a store whose disk fails to sync', () => {
   test.each(SPILLING)(
     'fails without retrying or losing acknowledged changes, at any sync of: %s',
     async script => {

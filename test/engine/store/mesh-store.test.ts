@@ -207,7 +207,7 @@ describe('finished runs of a record', () => {
     expect(record.runs.at(-1)?.instant).toBe(record.lastAt)
   })
 
-  test('are removed from a stale replica by a copy that has pruned them', async () => {
+  test('trace 47: are removed from a stale replica by a copy that has pruned them', async () => {
     const bed = await meshBed()
     const peer = new StoreBed(MESH, 'peer')
     await peer.open()
@@ -516,7 +516,7 @@ describe('a replicated journal whose database lost a blob', () => {
 describe('a range state journaled after a corrupt blob', () => {
   // A task's creation is corrupt, but a later range state covers that change. If repair trusted the state, the missing
   // task would appear finished, and no replica would resend it.
-  test('covers only the surviving changes after repair', async () => {
+  test('trace 66: covers only the surviving changes after repair', async () => {
     const bed = await meshBed({ journal: { ...OPTIONS.journal, segmentChangesMax: 1000 } })
     const rooms = new Rooms(bed)
     const range = bed.tasks.rangeOf('a')

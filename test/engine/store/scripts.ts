@@ -84,7 +84,7 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['>a', 'sync'],
     ['.a', 'settle'],
   ],
-  'one ID is recreated repeatedly': [
+  'trace 10: one ID is recreated repeatedly': [
     ['+a +b', 'sync'],
     ['>a', 'sync'],
     ['.a +b', 'settle'],
@@ -98,13 +98,13 @@ export const SCRIPTS: Record<string, readonly Turn[]> = {
     ['.a', 'settle'],
     ['+a', 'flush'],
   ],
-  'a dead task is recreated while its segment is flushed': [
+  'trace 10: a dead task is recreated while its segment is flushed': [
     ['+b +a =a =a =a', 'flush'],
     ['>b', 'flush'],
     ['!b +b', 'flush'],
     ['=a', 'settle'],
   ],
-  'newer state over older segments': [
+  'trace 23: newer state over older segments': [
     ['+a +b', 'flush'],
     ['=a =b >a', 'flush'],
     ['=a ?a +c', 'flush'],

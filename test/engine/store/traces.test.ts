@@ -30,7 +30,7 @@ describe('store regression scenarios', () => {
     return (await bed.run(bed.tasks.load([id])))[0]?.life
   }
 
-  test("a recreated task survives the replay of its previous generation's completion", async () => {
+  test("trace 10: a recreated task survives the replay of its previous generation's completion", async () => {
     await carryOut(bed, judge, [
       ['+a', 'sync'],
       ['>a', 'sync'],
@@ -44,7 +44,7 @@ describe('store regression scenarios', () => {
     expect(await lifeOf('a')).toBeDefined()
   })
 
-  test('generations increase after the clock is set back, even if the last one is only in the index', async () => {
+  test('trace 10: generations increase after the clock is set back, even if the last one is only in the index', async () => {
     await carryOut(bed, judge, [['+a', 'sync']])
     const first = (await lifeOf('a')) ?? Number.NaN
     await carryOut(bed, judge, [
@@ -63,7 +63,7 @@ describe('store regression scenarios', () => {
     expect(await lifeOf('a')).toBe(first + 1)
   })
 
-  test('ending a generation whose creation has left the journal does not revive the previous one', async () => {
+  test('trace 10: ending a generation whose creation has left the journal does not revive the previous one', async () => {
     // The first generation is in the index.
     await carryOut(bed, judge, [
       ['+a', 'settle'],
@@ -96,7 +96,7 @@ describe('store regression scenarios', () => {
     expect((await bed.dump('t')).map(([key]) => Buffer.from(key).toString('latin1')).join()).not.toMatch(/a$/)
   })
 
-  test('a request is remembered after its task is dropped, across restarts and flushes', async () => {
+  test('trace 11: a request is remembered after its task is dropped, across restarts and flushes', async () => {
     await carryOut(bed, judge, [
       ['+a', 'sync'],
       ['>a', 'sync'],
@@ -112,14 +112,14 @@ describe('store regression scenarios', () => {
     expect([knows() !== undefined, await lifeOf('a')]).toEqual([true, undefined])
   })
 
-  test('a request lost in a crash is not treated as a duplicate', async () => {
+  test('trace 11: a request lost in a crash is not treated as a duplicate', async () => {
     judge.create('a', undefined)
     expect(bed.tasks.requests.find(CALLER, 0, bed.clock.now(), bed.clock.now())).toBeDefined()
     await restart()
     expect(bed.tasks.requests.find(CALLER, 0, bed.clock.now(), bed.clock.now())).toBeUndefined()
   })
 
-  test('requests and outcomes never reach the index before the journal', async () => {
+  test('trace 11: requests and outcomes never reach the index before the journal', async () => {
     let chunks = 0
     bed.onWrite = (call, sync) => {
       // During the flush, create one task and cancel another without ending the turn.
@@ -138,7 +138,7 @@ describe('store regression scenarios', () => {
     expect(await lifeOf('f')).toBeDefined()
   })
 
-  test('a stored response is recovered with its request', async () => {
+  test('trace 11: a stored response is recovered with its request', async () => {
     await carryOut(bed, judge, [['+a', 'sync']])
     const [record] = (await bed.run(bed.tasks.load(['a']))) as [TaskRecord<Run>]
     const request = { caller: CALLER, n: 7, answer: '{"id":"a"}' }
@@ -153,7 +153,7 @@ describe('store regression scenarios', () => {
     })
   })
 
-  test('a record due within the load window is read by the cursor or stays in memory', async () => {
+  test('trace 22: a record due within the load window is read by the cursor or stays in memory', async () => {
     // At each step of a flush, raise the horizon, wait for the in-flight batch and open the cursor.
     for (let steps = 0; steps < 60; steps++) {
       const each = new StoreBed({}, steps)
@@ -179,7 +179,7 @@ describe('store regression scenarios', () => {
     }
   })
 
-  test('a crash between flush and segment deletion does not replay old changes over newer state', async () => {
+  test('trace 23: a crash between flush and segment deletion does not replay old changes over newer state', async () => {
     await carryOut(bed, judge, [['+a +b', 'sync']])
     const left: number[] = []
     bed.onWrite = call => {
@@ -203,7 +203,7 @@ describe('store regression scenarios', () => {
     expect(left[0]).toBeGreaterThan((await bed.dump('j')).length)
   })
 
-  test('an update to a record missing from both journal and index is reported as corruption', async () => {
+  test('trace 23: an update to a record missing from both journal and index is reported as corruption', async () => {
     await carryOut(bed, judge, [
       ['+a +b', 'settle'],
       ['=a =b =a', 'settle'],
