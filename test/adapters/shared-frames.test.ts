@@ -9,7 +9,7 @@ import {
 import { ByteReader } from '../../src/lib/bytes.ts'
 import { MESSAGE } from '../../src/model/wire/frame.ts'
 
-/** Both ends, with the messages between them in the hands of the test. */
+/** Creates a writer and a reader. The test delivers the messages between them. */
 function pair(): {
   writer: SharedFrameWriter
   reader: SharedFrameReader
@@ -44,7 +44,7 @@ describe('shared frames', () => {
     },
   )
 
-  test('wake the reader once, until it looks', () => {
+  test('wake the reader only once until it reads', () => {
     const { writer, reader, messages, frames } = pair()
     for (let i = 0; i < 11; i++) writer.send(Uint8Array.of(i))
     expect(messages).toEqual([{ number: 0, bytes: Uint8Array.of(0) }, null])
@@ -54,7 +54,7 @@ describe('shared frames', () => {
     expect(messages).toEqual([null])
   })
 
-  test('outlive their thread, and then tell the run that it had entered last', () => {
+  test('remain readable after the thread exits and identify the last started run', () => {
     const { writer, reader, frames } = pair()
     reader.end()
     expect(frames).toEqual([])

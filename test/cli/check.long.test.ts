@@ -1,4 +1,7 @@
-/** A deploy by the command line, with real processes: `check` before it, the held run after it, and an export with large steps. */
+/**
+ * Tests a deployment with real CLI processes: `check` beforehand, blocked runs afterwards, and exports with large
+ * steps.
+ */
 
 import { execFile } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -63,7 +66,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-test('check tells what new handlers would do, of a node and of its export', async () => {
+test('check replays new handlers against a node or its export', async () => {
   const exported = file('tasks.ndjson', (await cli('export')).out)
   const rest = "if (text.length !== 400000) throw new Error('cut off'); await run.waitFor('packed')"
   const renamed = handlers('renamed', `const text = await run.step('charge card', () => ''); ${rest}`)
@@ -122,7 +125,7 @@ test('check --app finds the handlers that an application registers, and leaves i
   expect(await node.task('daily')).toBeNull()
 })
 
-test('no effect of a handler leaves it, within steps or outside', async () => {
+test('check blocks side effects by default and never executes step bodies', async () => {
   let requests = 0
   const server = createServer((_, response) => response.end(String(++requests))).listen(0, '127.0.0.1')
   await new Promise(resolve => server.once('listening', resolve))
@@ -153,7 +156,7 @@ test('no effect of a handler leaves it, within steps or outside', async () => {
   }
 })
 
-test('an export has the large steps of its runs', async () => {
+test('an export includes large step results', async () => {
   const dataDir = join(folder, 'other')
   const other = await createNode({
     dataDir,
@@ -174,7 +177,7 @@ test('an export has the large steps of its runs', async () => {
   }
 })
 
-test('held runs are in the log and the commands, and go on as they are', async () => {
+test('blocked runs appear in the log and CLI output and can be retried', async () => {
   node.handle('order', order('charge card'))
   for (const id of ['a', 'b', 'c']) await node.send(id, 'packed')
   await expect.poll(async () => (await node.status()).held?.[0]?.count).toBe(3)

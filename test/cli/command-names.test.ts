@@ -1,4 +1,4 @@
-/** The command line takes what people know from other tools, and all options read instants alike. */
+/** Tests command aliases and the parsing of time options. */
 
 import { describe, expect, test } from 'vitest'
 import { plainLine } from '../../src/cli/command-names.ts'
@@ -6,7 +6,7 @@ import { candidatesOf } from '../../src/cli/complete.ts'
 import { instantOf } from '../../src/cli/instants.ts'
 import { carillon, FakeNode, NOW, run } from './fake-node.ts'
 
-describe('a command is found by the names that other tools have for it', () => {
+describe('command aliases', () => {
   test.each([
     ['list', 'ls'],
     ['rm nightly', 'cancel nightly'],
@@ -39,12 +39,12 @@ describe('a command is found by the names that other tools have for it', () => {
     ['start nightly', '`carillon up` to start a node, `trigger ID` to run a task now'],
     ['stop', '`carillon pause ID` or `cancel ID` to stop a task'],
     ['ls --output json', 'use --json'],
-  ])('%s is answered with what to write', async (typed, answer) => {
+  ])('%s fails with a suggestion', async (typed, answer) => {
     const { code, err } = await carillon(typed.split(' '))
     expect([code, err]).toEqual([2, expect.stringContaining(answer)])
   })
 
-  test('they stand in the help of the command alone, and complete where no command begins so', async () => {
+  test("appear only in the command's own help, and complete only if no command matches", async () => {
     expect((await carillon(['help', 'cancel'])).out).toContain('\nOther names: rm, remove, delete, kill\n')
     expect((await carillon(['help'])).out).not.toContain('delete')
     const values = async (...words: string[]) =>
@@ -55,13 +55,13 @@ describe('a command is found by the names that other tools have for it', () => {
     expect(await values('help', 'sch')).toEqual(['schedule'])
   })
 
-  test('a handler is no task that could be triggered', async () => {
+  test('run with a handler name suggests schedule', async () => {
     const { code, err } = await carillon(['run', 'email.send'], { node: new FakeNode() })
     expect([code, err]).toEqual([1, expect.stringContaining('`carillon schedule email.send`')])
   })
 })
 
-test('states go by the words that lists show, and by those of other tools', async () => {
+test('--state accepts displayed state names and common aliases', async () => {
   const node = new FakeNode()
   await node.schedule([
     { id: 'well', name: 'report', cron: '0 9 * * *' },
@@ -79,7 +79,7 @@ test('states go by the words that lists show, and by those of other tools', asyn
   expect(await ids('failed')).toEqual(['ill', 'over'])
   expect(await ids('dead')).toEqual(['over'])
   expect(await ids('pending')).toEqual(['well', 'ill'])
-  // What can't be taken back changes those alone that are over.
+  // For an irreversible command, "failed" matches only dead tasks.
   expect((await carillon(['cancel', '--all', '--state', 'failed'], { node })).out).toBe('cancelled 1 task\n')
   expect(node.calls).toContain('cancel over')
   node.tasksById.set('open', {
@@ -90,7 +90,7 @@ test('states go by the words that lists show, and by those of other tools', asyn
   expect((await carillon(['runs', '--state', 'pending'], { node })).out).toContain('open')
 })
 
-test('an instant is read alike in all options, on the side that each is about', () => {
+test('ambiguous times resolve to the past or future, depending on the option', () => {
   // A Friday, 13:00 in Paris.
   const read = (text: string) =>
     (['past', 'future'] as const).map(side =>
@@ -128,7 +128,7 @@ test('an instant is read alike in all options, on the side that each is about', 
   expect(() => read('1797873992')).toThrow('1797873992000')
 })
 
-test('schedule and explain take them, too', async () => {
+test('schedule accepts times of day and relative dates', async () => {
   const node = new FakeNode()
   await carillon(['schedule', 'report', '--id', 'a', '--at', '22:00', '--tz', 'Europe/Paris'], { node })
   expect(node.tasksById.get('a')?.nextAt).toBe(Date.UTC(2026, 10, 27, 21))
@@ -143,7 +143,7 @@ test('schedule and explain take them, too', async () => {
   expect((await carillon(['schedule', 'report', ...week], { node })).code).toBe(0)
 })
 
-describe('preview marks the nights in which clocks change', () => {
+describe('preview', () => {
   const lines = async (pattern: string, from: string, ...more: string[]) => {
     const { out } = await carillon(['preview', pattern, '--tz', 'Europe/Paris', '--from', from, ...more])
     return out
@@ -152,7 +152,7 @@ describe('preview marks the nights in which clocks change', () => {
       .map(line => line.replace(/ {2}(in|\d+d).*ago| {2}in .*$/, ''))
   }
 
-  test('with what becomes of the instant', async () => {
+  test('explains how a daylight saving transition affects the occurrence', async () => {
     expect(await lines('30 2 * * *', '2027-03-27', '--count', '2')).toEqual([
       '2027-03-27 02:30:00 Europe/Paris  2027-03-27T01:30:00Z',
       '2027-03-28  the clocks of Europe/Paris go forward by 1h: 02:30 does not exist: the occurrence runs at 03:30',
@@ -168,19 +168,19 @@ describe('preview marks the nights in which clocks change', () => {
     ])
   })
 
-  test('and not where the schedule has nothing to do with them', async () => {
+  test('omits daylight saving notes that do not affect the schedule', async () => {
     expect(await lines('0 9 1 * *', '2027-01-01', '--count', '12')).toHaveLength(12)
     expect((await lines('0 9 * * *', '2027-03-28', '--count', '1'))[0]).toMatch(/go forward by 1h$/)
   })
 
-  test('one word is an interval or the id of a task', async () => {
+  test('treats a single word as an interval or a task id', async () => {
     expect((await carillon(['next', '6h', '--count', '1'])).out).toBe('2026-11-27T18:00:00Z  in 6h\n')
     const { addresses, err } = await carillon(['next', 'nightly'])
     expect([addresses.length, err]).toEqual([1, expect.stringContaining("Task 'nightly' was not found")])
     expect((await carillon(['next', '*/5'])).err).toContain('has 1 field')
   })
 
-  test('of a task, whose runs that are left are counted from its next one', async () => {
+  test("counts a task's remaining runs from its next occurrence", async () => {
     const node = new FakeNode()
     await node.schedule([{ id: 'few', name: 'report', cron: '0 9 * * *', max: 3 }])
     const { out } = await carillon(['preview', 'few', '--from', '2026-11-29', '--json'], { node })

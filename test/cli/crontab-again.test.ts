@@ -1,4 +1,7 @@
-/** A crontab that was imported before, by this version or by 0.1.0: each line finds its task again, and changed times are reported. */
+/**
+ * Tests reimporting a crontab that this version or 0.1.0 imported. Each line must match its existing task, and changed
+ * times are reported.
+ */
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,7 +15,7 @@ import { carillon, FakeNode, NOW } from './fake-node.ts'
 
 const AUTO = { gap: 'auto', overlap: 'auto' } as const
 
-/** The tasks that version 0.1.0 made of such lines, with its ids. */
+/** The tasks and ids that version 0.1.0 created from these lines. */
 const OLD = [
   ['81eef2a3bf9d5c9c', '*/15 2 * * *', 'echo poll'],
   ['4578a4a5f66944dd', '30 2 * * *', 'echo backup '],
@@ -41,7 +44,7 @@ async function nodeOfOld(): Promise<FakeNode> {
 const importing = (node: FakeNode, stdin: string, zone: string, ...flags: string[]) =>
   carillon(['import', 'crontab', '-', '--name', 'crontab', '--prune', ...flags], { node, stdin, zone })
 
-test('a task of version 0.1.0 is changed, not doubled, and its new instants are listed', async () => {
+test('a task imported by version 0.1.0 is updated in place, and changed run times are listed', async () => {
   const node = await nodeOfOld()
   const ids = [...node.tasksById.keys()].sort()
   const text = OLD.map(([, cron, command, stdin]) =>
@@ -51,14 +54,14 @@ test('a task of version 0.1.0 is changed, not doubled, and its new instants are 
   expect(out).toContain('0 added, 6 changed, 0 unchanged\n')
   expect([...node.tasksById.keys()].sort()).toEqual(ids)
   expect(err).toContain('-:3 now runs at 2026-11-27 09:00 America/New_York instead of 2026-11-28 09:00 UTC, ')
-  // Each hour is each hour in both zones.
+  // An hourly schedule has the same run times in both zones.
   expect(err).not.toContain('-:6 ')
   const again = await importing(node, text, 'America/New_York')
   expect(again.out).toContain('0 added, 0 changed, 6 unchanged\n')
   expect(again.err).toBe('')
 })
 
-test('an account that was taken for the command keeps the task of its line', async () => {
+test('a line keeps its task if its user name was previously parsed as part of the command', async () => {
   const node = await nodeOfOld()
   const { out } = await importing(
     node,
@@ -80,7 +83,7 @@ test.each([
   ['0 9 * * * echo a', '0 9 * * *  echo a \t'],
   ['0 9 * * * echo a b', '0\t9 * * * echo  a   b'],
   ['0 9 * * * cat%x', '0 9 * * * cat%x '],
-])('blanks make no other job: %j and %j', async (one, other) => {
+])('whitespace does not change the task id: %j and %j', async (one, other) => {
   const node = new FakeNode()
   await importing(node, `${one}\n`, 'UTC')
   const ids = [...node.tasksById.keys()]
@@ -88,7 +91,7 @@ test.each([
   expect([...node.tasksById.keys()]).toEqual(ids)
 })
 
-test('of equal lines the one that stays keeps its task', async () => {
+test('removing one of two lines with the same command leaves the other task unchanged', async () => {
   const node = new FakeNode()
   await importing(node, '0 1 * * * same\n0 2 * * * same\n', 'UTC')
   const { out } = await importing(node, '0 2 * * * same\n', 'UTC')
@@ -102,7 +105,7 @@ test.each([
     Buffer.concat([Buffer.from('0 9 * * * a\n'), Buffer.alloc(99)]),
     /contains NUL characters/,
   ],
-])('a file %s is refused whole', async (_, content, why) => {
+])('a file %s is rejected entirely', async (_, content, why) => {
   const node = await nodeOfOld()
   const path = fileAt('crontab', content)
   const { code, err } = await carillon(['import', 'crontab', path, '--prune'], { node })
@@ -117,7 +120,7 @@ test.each([
   ['UTF-16', Buffer.from(`\ufeff${LINES}`, 'utf16le')],
   ['Latin-1, in its comment', Buffer.from(LINES, 'latin1')],
   ['lines that end as on Windows', Buffer.from(LINES.replaceAll('\n', '\r\n'))],
-])('a file in %s is taken like any other', async (_, content) => {
+])('a file in %s is imported', async (_, content) => {
   const node = new FakeNode()
   const path = fileAt('crontab', content)
   const { code, err } = await carillon(['import', 'crontab', path], { node })
@@ -126,7 +129,7 @@ test.each([
   expect(commands).toEqual(['echo a', 'echo b'])
 })
 
-test('a command in Latin-1 is refused by its line, and keeps the task that it had in UTF-8', async () => {
+test('a Latin-1 line is rejected and its existing task is kept', async () => {
   const node = new FakeNode()
   const text = '0 9 * * * echo \u00fc\n0 10 * * * b\n'
   await carillon(['import', 'crontab', fileAt('crontab', Buffer.from(text))], { node })
@@ -149,7 +152,7 @@ test.each([
   ],
   ['is cut off within a command', FIVE.slice(0, -3), 'the file appears to be truncated on line 5'],
   ['is cut off within a time', FIVE.slice(0, 89), 'the file appears to be truncated on line 5'],
-])('a file that %s changes nothing, unless it is said to be right', async (_, left, why) => {
+])('a file that %s changes nothing without --anyway', async (_, left, why) => {
   const node = new FakeNode()
   await importing(node, FIVE, 'UTC')
   const before = JSON.stringify([...node.tasksById])
@@ -159,7 +162,7 @@ test.each([
   expect((await importing(node, left, 'UTC', '--anyway')).out).toMatch(/[1-5] removed/)
 })
 
-test('a file whose lines are all others is an edit: what is old goes, and does not run beside the new', async () => {
+test('replacing every line removes the old tasks', async () => {
   const node = new FakeNode()
   await importing(node, FIVE, 'UTC')
   const { out } = await importing(node, FIVE.replaceAll('/srv/', '/srv/v2/').trimEnd(), 'UTC')
@@ -170,7 +173,7 @@ test.each([
   ['etc/cron.d/php', 'system'],
   ['etc/crontab', 'system'],
   ['var/spool/cron/crontabs/ann', 'user'],
-])('%s has the form of its place: %s', async (place, form) => {
+])('the path %s implies the %s format', async (place, form) => {
   const path = fileAt(place, '0 9 * * * mytool run\n')
   const { out, err } = await carillon(['import', 'crontab', path, '--json'], { node: new FakeNode() })
   expect(JSON.parse(out)).toMatchObject({
@@ -197,7 +200,7 @@ test('a dry run needs no node, unless one is named', async () => {
   expect(named.code).toBe(3)
 })
 
-test('tells the first instant that differs, also in a night a year away', () => {
+test('the first changed run time is found, even at a distant daylight saving transition', () => {
   const cron = (pattern: string, tz: string, dst: CronSchedule['dst'] = AUTO): CronSchedule => ({
     kind: 'cron',
     pattern,
@@ -222,7 +225,7 @@ test.each([
   ['UTC', 'UTC', { zone: 'UTC' }],
   ['CET-1CEST', 'UTC', { zone: 'UTC', doubt: expect.stringContaining('CET-1CEST') }],
   [undefined, undefined, { zone: 'UTC', doubt: expect.stringContaining('localtime') }],
-])('TZ %j, of which Node makes %j, is %j', (tz, found, zone) => {
+])('TZ %j, which Node resolves to %j, gives %j', (tz, found, zone) => {
   expect(machineZone(tz, found)).toEqual(zone)
 })
 

@@ -38,7 +38,7 @@ async function usedDir(): Promise<string> {
   return dataDir
 }
 
-test('runs that hang come before all else, with the command that ends them', async () => {
+test('doctor lists hanging runs first, with the command that stops them', async () => {
   const node = new FakeNode()
   const hang = {
     run: 'backup@1',
@@ -61,14 +61,14 @@ test('runs that hang come before all else, with the command that ends them', asy
   expect(status.out.split('\n')[0]).toMatch(text)
 })
 
-test('where nothing is yet, nothing is wrong, and it says how to begin', async () => {
+test('doctor passes without a data directory and suggests carillon up', async () => {
   const { code, ok, of } = await examined(['--data', join(newDir(), 'none'), '--http', '0'])
   expect([code, ok]).toEqual([0, true])
   expect(of('data')).toMatchObject([{ state: 'ok' }])
   expect(of('work')).toMatchObject([{ state: 'unknown', advice: expect.stringContaining('carillon up') }])
 })
 
-test('of a node that is down the tasks are read, and stay as they are', async () => {
+test("doctor reads a stopped node's data without changing it", async () => {
   const dataDir = await usedDir()
   const isAlive = { ...HERE, nodes: { isAlive: () => false } }
   const { of } = await examined(['--data', dataDir, '--http', '0'], isAlive)
@@ -78,7 +78,7 @@ test('of a node that is down the tasks are read, and stay as they are', async ()
   await node.close()
 })
 
-test('broken data is a failure, with what a start would say', async () => {
+test('doctor reports corrupt data with the startup error', async () => {
   const dataDir = await usedDir()
   const down = { ...HERE, nodes: { isAlive: () => false } }
   // Opened again, LevelDB has written its log as a table.
@@ -98,14 +98,14 @@ test('broken data is a failure, with what a start would say', async () => {
   ])
 })
 
-test('a directory of a later version is a failure', async () => {
+test('doctor fails for a data directory from a newer version', async () => {
   const dir = newDir()
   writeFileSync(join(dir, 'FORMAT'), '{"format":99,"product":"carillon"}\n')
   const { of } = await examined(['--data', dir, '--http', '0'])
   expect(of('data')).toMatchObject([{ state: 'failure', text: expect.stringContaining('STORE_FORMAT') }])
 })
 
-test('a token that others can read is named', async () => {
+test('doctor warns about a token that other users can read', async () => {
   const dataDir = await usedDir()
   writeFileSync(join(dataDir, 'TOKEN'), 'x'.repeat(20))
   chmodSync(join(dataDir, 'TOKEN'), 0o644)
@@ -115,7 +115,7 @@ test('a token that others can read is named', async () => {
   )
 })
 
-test('a running node is asked, with its own token', async () => {
+test("doctor queries a running node with that node's token", async () => {
   const dataDir = join(newDir(), 'data')
   const node = await createNode({ dataDir, http: '127.0.0.1:0' })
   onTestFinished(() => node.close())
@@ -131,11 +131,11 @@ test.each([
   ['EROFS', /^Mount the file system read-write/],
   ['EACCES', /must belong to the user/],
   ['EIO', /^Check the disk for errors/],
-])('where writing fails with %s, the advice is about that', (code, advice) => {
+])('doctor gives specific advice for the write error %s', (code, advice) => {
   expect(adviceToWrite(code)).toMatch(advice)
 })
 
-test('a port that is taken is a failure', async () => {
+test('doctor fails if a port is in use', async () => {
   const server = createServer()
   await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve))
   onTestFinished(() => void server.close())
@@ -145,7 +145,7 @@ test('a port that is taken is a failure', async () => {
   expect(of('ports')).toMatchObject([{ state: 'failure', advice: expect.stringContaining('another port') }])
 })
 
-test('a node that is not reached is a failure, and the rest is told all the same', async () => {
+test('doctor fails for an unreachable node but still runs the other checks', async () => {
   const connect = async () => Promise.reject(new Error('broken'))
   const { code, of } = await examined(['--url', 'http://127.0.0.1:1'], { ...HERE, nodes: { connect } })
   expect(code).toBe(1)
@@ -153,7 +153,7 @@ test('a node that is not reached is a failure, and the rest is told all the same
   expect(of('work')).toMatchObject([{ state: 'failure' }])
 })
 
-test('nodes that are away, missing copies and clocks that differ are told with what to do', () => {
+test('doctor gives advice for unreachable nodes, missing replicas and clock skew', () => {
   const store = { store: 'a'.repeat(32), node: '12D3-one', boot: 1, suspect: false, zone: '', weight: 1 }
   const mesh = {
     ready: true,
@@ -172,7 +172,7 @@ test('nodes that are away, missing copies and clocks that differ are told with w
   ])
 })
 
-test('commands in its advice are for the node that it looked at', async () => {
+test('commands that doctor suggests target the examined node', async () => {
   const context = new CommandContext(worldOf().world, false)
   context.flags = new Flags([], { data: 'my data', json: true })
   expect(context.aimed('see `carillon ls`, `carillon help ls` and docs')).toBe(

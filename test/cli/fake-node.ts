@@ -1,6 +1,6 @@
 /**
- * A node for the tests of the commands: tasks and runs in maps, definitions by the same code as a real one, and a
- * world around it whose clock stands still and whose streams are kept.
+ * A fake node for CLI tests. It keeps tasks and runs in maps and uses the real task definition code. Its environment
+ * has a fixed clock and captures output.
  */
 
 import type { World } from '../../src/cli/context.ts'
@@ -46,11 +46,11 @@ export class FakeNode implements RemoteNode {
     unowned: 0,
     range: null,
   }
-  /** The answers of further drain() calls; after them there is none. */
+  /** Responses to successive drain() calls. Calls get no response once the list is empty. */
   drains: DrainView[] = []
   handlers: string[] = ['command', 'email.send', 'report']
   profile: Partial<Policy> = {}
-  /** The endWithin() of each further call; the last one stays. */
+  /** Results of successive endWithin() calls. The last result repeats. */
   results: (RunView | undefined)[] = []
   readonly keys: RemoteNode['keys'] = {
     list: async () => [{ name: 'ci', role: 'worker', createdAt: NOW, endsAt: null }],
@@ -353,7 +353,7 @@ export function worldOf(options: WorldOptions = {}): {
   return { world, ran }
 }
 
-/** One command line, in this process. */
+/** Runs a command line in this process. */
 export async function carillon(argv: readonly string[], options: WorldOptions = {}): Promise<Ran> {
   const { world, ran } = worldOf(options)
   const code = await runProgram(argv, world)

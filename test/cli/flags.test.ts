@@ -6,7 +6,7 @@ import { TASK_SCHEMA } from '../../src/model/task/options/options.ts'
 
 const specsOf = (command: string) => COMMANDS.find(({ name }) => name === command)?.options ?? []
 
-test('flags that stand for options are read by their schemas, and put in their places', () => {
+test('flags are parsed by their option schemas into nested options', () => {
   const values = {
     priority: '-3',
     startWithin: '5m',
@@ -25,23 +25,23 @@ test('flags that stand for options are read by their schemas, and put in their p
   })
 })
 
-test('a number is refused by the limits of its option, with the name of the flag', () => {
+test('an out-of-range number is rejected with the flag name', () => {
   expect(() => new Flags(specsOf('up'), { expect: '49' }).options()).toThrow(
     "--expect is '49'. Expected an integer from 1 to 48",
   )
 })
 
-test('a flag has the choices of its option, and may be given again if that is a list', () => {
+test("a flag inherits its option's choices and is repeatable for list options", () => {
   expect(taskFlag('--misfire <policy>', '')).toMatchObject({ choices: ['once', 'all', 'skip'], many: false })
   expect(taskFlag('--tag <tag>', '', 'tags').many).toBe(true)
 })
 
-test('a flag that is not described, or stands for no option, is a fault also if nobody gives it', () => {
+test('reading an undeclared flag or declaring a flag without an option throws', () => {
   expect(() => new Flags(specsOf('ls')).text('--tags')).toThrow('the command has no flag --tags')
   expect(() => taskFlag('--urgency <n>', '')).toThrow('stands for no option')
 })
 
-test('each option of a task has a flag, but for those that are named here', () => {
+test('every task option has a flag, except the listed options', () => {
   const set = new Set(specsOf('schedule').map(({ sets }) => sets?.path[0]))
   const readByHand = ['name', 'payload', 'every', 'when', 'tz', 'jitter']
   const onlyInFiles = ['keep']

@@ -10,7 +10,7 @@ import { carillon, FakeNode, type Ran, worldOf } from './fake-node.ts'
 const ENTRY = ['--join', '10.0.0.1:7400', '--join', 'b.example']
 
 describe('with --join', () => {
-  test('a command comes into the mesh with the secret of the environment, and leaves it at its end', async () => {
+  test('a command joins the mesh with CARILLON_SECRET and disconnects when done', async () => {
     let closed = 0
     const node = Object.assign(new FakeNode(), { close: async () => void closed++ })
     const env = { CARILLON_SECRET: SECRET, CARILLON_URL: 'http://127.0.0.1:1' }
@@ -28,7 +28,7 @@ describe('with --join', () => {
     ['--url', 'http://127.0.0.1:7410'],
     ['--data', 'x'],
     ['--token-file', 'x'],
-  ])('%s is wrong use', async (...other) => {
+  ])('%s is a usage error', async (...other) => {
     const { code, err } = await carillon(['ls', ...ENTRY, ...other])
     expect([code, err]).toEqual([
       2,
@@ -42,14 +42,14 @@ describe('with --join', () => {
     expect(out).toBe('1 tasks: 1 scheduled, 0 replaced, 0 unchanged\n')
   })
 
-  test('nothing is completed, as that would take too long', async () => {
+  test('shell completion does not join the mesh', async () => {
     const { world, ran } = worldOf()
     await runComplete(['carillon', 'show', ...ENTRY, ''], world)
     expect([ran.addresses, ran.entries]).toEqual([[], []])
   })
 })
 
-test('--mesh without --join is wrong use', async () => {
+test('--mesh without --join is a usage error', async () => {
   const { code, err } = await carillon(['ls', '--mesh', 'night'])
   expect([code, err]).toEqual([2, 'carillon: --mesh requires --join.\n'])
 })
@@ -77,7 +77,7 @@ describe('a real mesh', () => {
     })
   }
 
-  test('takes tasks, shows them, and gives results', async () => {
+  test('schedules tasks, lists them and returns results', async () => {
     const done = await cli(['schedule', 'work', '--id', 'one', '--wait'])
     expect(done.err).toBe('')
     expect(done.out).toMatch(/^scheduled one.*\ncompleted in .*\n"a"\n$/)
@@ -89,7 +89,7 @@ describe('a real mesh', () => {
     expect((await cli(['schedule', 'wrok'])).err).toContain('Did you mean work?')
   })
 
-  test('lets a command in with a token, which takes no secret', async () => {
+  test('admits a command with a single-use token instead of the secret', async () => {
     const token = (await cli(['token', '--ttl', '1m'])).out.trim()
     const options = { env: { CARILLON_SECRET: 'of another mesh, perhaps' }, nodes: SYSTEM_NODES }
     const { code, out } = await carillon(['status', '--json', '--join', token], options)
@@ -98,7 +98,7 @@ describe('a real mesh', () => {
     expect([again, err]).toEqual([3, expect.stringContaining('join token has already been used')])
   })
 
-  test('says what is wrong in one line', async () => {
+  test('reports join errors in one line', async () => {
     const without = await cli(['ls'], {})
     expect([without.code, without.err]).toEqual([2, expect.stringContaining('Set CARILLON_SECRET')])
     const other = await cli(['ls'], { CARILLON_SECRET: 'what nobody else knows' })

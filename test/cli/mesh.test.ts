@@ -19,7 +19,7 @@ const mesh: MeshView = {
   refusals: [{ code: 'SECRET_DIFFERS', line: '10.0.0.9 knows another secret' }],
 }
 
-test('peers lists its nodes, the ranges that this one owns, and refused nodes', async () => {
+test('peers lists nodes, owned ranges and rejected nodes', async () => {
   const node = new FakeNode()
   node.mesh = mesh
   const { out, code } = await carillon(['peers'], { node })
@@ -31,7 +31,7 @@ test('peers lists its nodes, the ranges that this one owns, and refused nodes', 
   expect(JSON.parse((await carillon(['peers', '--json'], { node })).out)).toEqual(mesh)
 })
 
-test('peers of a node that is alone says so', async () => {
+test('peers fails with an explanation on a standalone node', async () => {
   const { err, code } = await carillon(['peers'])
   expect([err, code]).toEqual([
     'carillon: This is a standalone node, so it has no peers. Start it with --listen or --join to form a mesh.\n',
@@ -50,7 +50,7 @@ function nodeOf(more: Partial<MeshView> = {}): FakeNode {
   return node
 }
 
-test('status tells of the mesh: stores, ranges, copies, and when writes count', async () => {
+test('status shows members, ranges, replicas and the write quorum', async () => {
   const three: MeshView['stores'] = [
     ...mesh.stores,
     { ...mesh.stores[0], state: 'gone', store: 'c'.repeat(32) } as never,
@@ -65,7 +65,7 @@ test('status tells of the mesh: stores, ranges, copies, and when writes count', 
   expect(out).not.toContain('two members')
 })
 
-test('status says so where nothing is acknowledged, and that a pair counts one copy', async () => {
+test('status warns about unwritable ranges and two-member meshes', async () => {
   const ranges = { ...mesh.ranges, belowQuorum: 256 }
   const { out } = await carillon(['status'], { node: nodeOf({ ranges }) })
   expect(out).toMatch(/^writes +acknowledged once stored on 1 replica$/m)
@@ -83,7 +83,7 @@ const drain = (step: DrainView['step'], more: Partial<DrainView> = {}): DrainVie
   ...more,
 })
 
-test('drain tells how far it is, each news once, until the node has left', async () => {
+test('drain prints each progress update once until the node has left', async () => {
   const node = new FakeNode()
   node.drains = [
     drain('ranges', { acting: 80, running: 1 }),
@@ -103,7 +103,7 @@ test('drain tells how far it is, each news once, until the node has left', async
   ])
 })
 
-test('drain that was not seen to end is a failure: by time, or without an answer', async () => {
+test('drain fails on timeout or if the node stops responding', async () => {
   const node = new FakeNode()
   node.drains = Array.from({ length: 9 }, () => drain('copies', { holding: 3 }))
   let now = NOW
@@ -122,7 +122,7 @@ test('drain that was not seen to end is a failure: by time, or without an answer
   expect(JSON.parse(dead.err).error.code).toBe('UNREACHABLE')
 })
 
-test('forget names what it forgot, or why not', async () => {
+test('forget prints the removed member or the reason for rejection', async () => {
   const { out } = await carillon(['forget', 'abcdefgh'])
   expect(out).toBe(`removed member ${'b'.repeat(32)} (node abcdefgh) from the mesh\n`)
   const { err, code } = await carillon(['forget', 'live'])
@@ -163,7 +163,7 @@ const RING: RingView = {
   },
 }
 
-test('ring shows what each node acts for and keeps, and how even that is', async () => {
+test("ring shows each node's owned and replicated ranges and the balance", async () => {
   const node = new FakeNode()
   node.ringView = RING
   const { out } = await carillon(['ring'], { node })
@@ -172,7 +172,7 @@ test('ring shows what each node acts for and keeps, and how even that is', async
   expect(JSON.parse((await carillon(['ring', '--json'], { node })).out)).toEqual({ ...RING, range: null })
 })
 
-test('ring of an id shows its range, its stores and its owner', async () => {
+test('ring with an id shows its range, replicas and owner', async () => {
   const node = new FakeNode()
   node.ringView = RING
   const { out } = await carillon(['ring', 'nightly'], { node })
@@ -186,7 +186,7 @@ test('ring of an id shows its range, its stores and its owner', async () => {
   ])
 })
 
-test('status compares the clocks, and tells of one that is far off', async () => {
+test('status shows clock skew and warns if it is large', async () => {
   const node = new FakeNode()
   const [first, second] = mesh.stores as [MeshView['stores'][number], MeshView['stores'][number]]
   const live = { ...second, state: 'live', suspect: false } as const

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from 'vitest'
 
 const MAIN = join(import.meta.dirname, '../../src/cli/main.ts')
 
-/** The program with --json, until it has started: its `started` line, or what it said on stderr. */
+/** Starts `carillon up --json` and returns its `started` event or its stderr. */
 async function up(...flags: string[]): Promise<{ dir: string; monitor?: string; errors: string }> {
   const dir = mkdtempSync(join(tmpdir(), 'carillon-monitor-'))
   const child = spawn(
@@ -41,7 +41,7 @@ test('the token of the metrics is in the data directory', async () => {
   expect(await answer.text()).toContain('\ncarillon_takes_work 1\n')
 })
 
-test('--public-metrics needs no token, and an address that to be public for', async () => {
+test('--public-metrics serves metrics without a token and requires --monitor', async () => {
   const { monitor } = await up('--monitor', '0', '--public-metrics')
   expect((await fetch(`${monitor}/metrics`)).status).toBe(200)
   expect((await up('--public-metrics')).errors).toContain('requires --monitor')

@@ -1,4 +1,4 @@
-/** A node as process 1 of a container: here of a namespace of its own. */
+/** Runs a node as PID 1, as in a container, by using a PID namespace. */
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -27,33 +27,30 @@ function asProcessOne(...args: readonly string[]): ChildProcess {
   return child
 }
 
-test.runIf(canUnshare)(
-  'carillon up as process 1 waits for what commands leave, and heeds signals',
-  async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'carillon-one-'))
-    onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-    const data = join(folder, 'data')
-    const child = asProcessOne(MAIN, 'up', '--commands', '--data', data, '--http', '127.0.0.1:0')
-    let said = ''
-    child.stdout?.on('data', chunk => (said += chunk))
-    await eventually(() => said.includes('HTTP API at '), 'it is up')
-    const [, url] = /HTTP API at (\S+)/.exec(said) ?? []
-    const client = createHttpClient({ url: String(url), token: readFileSync(join(data, 'TOKEN'), 'utf8') })
-    const run = async (command: string) =>
-      (await (await client.schedule({ command })).result()) as { readonly stdout: string }
-    for (let i = 0; i < 3; i++) await run('(sleep 0.1; true) >/dev/null 2>&1 & true')
-    const look = 'sleep 0.5; for each in /proc/[0-9]*/stat; do cat $each; done 2>/dev/null; true'
-    const { stdout } = await run(look)
-    expect(stdout).toMatch(/^1 \(sh\)/)
-    expect(stdout).not.toMatch(/\) Z /)
-    const exited = once(child, 'exit')
-    await client.schedule({ command: 'kill -TERM 1' })
-    expect(await exited).toEqual([0, null])
-  },
-)
+test.runIf(canUnshare)('carillon up as PID 1 reaps orphaned processes and handles signals', async () => {
+  const folder = mkdtempSync(join(tmpdir(), 'carillon-one-'))
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
+  const data = join(folder, 'data')
+  const child = asProcessOne(MAIN, 'up', '--commands', '--data', data, '--http', '127.0.0.1:0')
+  let said = ''
+  child.stdout?.on('data', chunk => (said += chunk))
+  await eventually(() => said.includes('HTTP API at '), 'it is up')
+  const [, url] = /HTTP API at (\S+)/.exec(said) ?? []
+  const client = createHttpClient({ url: String(url), token: readFileSync(join(data, 'TOKEN'), 'utf8') })
+  const run = async (command: string) =>
+    (await (await client.schedule({ command })).result()) as { readonly stdout: string }
+  for (let i = 0; i < 3; i++) await run('(sleep 0.1; true) >/dev/null 2>&1 & true')
+  const look = 'sleep 0.5; for each in /proc/[0-9]*/stat; do cat $each; done 2>/dev/null; true'
+  const { stdout } = await run(look)
+  expect(stdout).toMatch(/^1 \(sh\)/)
+  expect(stdout).not.toMatch(/\) Z /)
+  const exited = once(child, 'exit')
+  await client.schedule({ command: 'kill -TERM 1' })
+  expect(await exited).toEqual([0, null])
+})
 
 test.runIf(canUnshare)(
-  'a program that is process 1 hears that it needs another one, and waits for its workers',
+  'an application running as PID 1 is warned to use an init process and reaps its workers',
   async () => {
     const program = `import { readdirSync, readFileSync } from 'node:fs'
     import { createNode, handlerAt } from '${INDEX}'

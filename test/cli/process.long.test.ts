@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
 import { unprivileged } from '../support/unprivileged.ts'
 
-/** The CLI as a process of its own, for what only a process can show. The tests run concurrently, as each mostly waits. */
+/** CLI tests that need a real process. They run concurrently because they mostly wait. */
 
 const MAIN = join(import.meta.dirname, '..', '..', 'src', 'cli', 'main.ts')
 const STACK = /\n +at |node:internal/
@@ -58,7 +58,7 @@ class Cli {
   }
 }
 
-/** Concurrent tests can't share vitest's own poll: it belongs to one of them. */
+/** Replaces expect.poll, which concurrent tests cannot share. */
 async function until(read: () => string, text: string | RegExp): Promise<void> {
   const from = performance.now()
   while (typeof text === 'string' ? !read().includes(text) : !text.test(read())) {
@@ -95,7 +95,7 @@ export function blocking() {
 export const tasks = [{ id: 'only', name: process.env.HANDLER }]
 `
 
-describe.concurrent('an error at the start is one line, without a stack trace', () => {
+describe.concurrent('startup errors are one line without a stack trace', () => {
   const refused = async (argv: readonly string[], code: number, why: RegExp, options = {}) => {
     const cli = new Cli(argv, options)
     expect(await cli.code(), cli.err).toBe(code)
@@ -116,7 +116,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await node.close()
   })
 
-  test('a directory in the place of a crontab, of handlers, of a token', async () => {
+  test('a directory given as the crontab, handlers or token file', async () => {
     await refused(['up', '--crontab', folder], 2, /the crontab .* is a directory\. Pass a file/)
     await refused(['up', '--handlers', folder], 2, /the handlers file .* is a directory\. Pass a file/)
     await refused(
@@ -126,7 +126,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     )
   })
 
-  test('handlers that wait for ever, or have no name', async () => {
+  test('a handlers file that never finishes loading or exports an unnamed handler', async () => {
     const never = await handlers('never.mjs', 'await new Promise(() => {})\nexport const x = () => 1\n')
     await refused(
       ['up', '--memory', '--handlers', never],
@@ -137,7 +137,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(['up', '--memory', '--handlers', main], 2, /default export of .* is a function, .* no name/)
   })
 
-  test('a wrong flag, with --json as JSON', async () => {
+  test('an invalid flag, reported as JSON with --json', async () => {
     await refused(
       ['up', '--handler', 'x'],
       2,
@@ -208,11 +208,11 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
       "import { T } from './type.ts'\nexport type T = 1\n",
       /\. If the import is a type, write `import type`/,
     ],
-  ])('handlers that are wrong, where and what: %s', async (name, text, why) => {
+  ])('an invalid handlers file, with location and cause: %s', async (name, text, why) => {
     await refused(['up', '--memory', '--http', 'off', '--handlers', await handlers(name, text)], 2, why)
   })
 
-  test('a task of the handlers file that is not allowed ends the start, and lets the directory go', async () => {
+  test('an invalid task in the handlers file, which also releases the data directory', async () => {
     const path = await handlers(
       'badtask.mjs',
       'export function a() {}\nexport const tasks = [{ name: "a", every: "x" }]\n',
@@ -254,7 +254,7 @@ describe.concurrent('signals', () => {
     expect(cli.err).toBe('')
   })
 
-  test('after the grace time the rest is aborted', async () => {
+  test('handlers are aborted after the grace period', async () => {
     const cli = await up('stubborn', ['--grace', '300ms'])
     const from = performance.now()
     cli.process.kill('SIGTERM')
@@ -263,7 +263,7 @@ describe.concurrent('signals', () => {
     expect(cli.out).toMatch(/aborted.*closed/s)
   })
 
-  test('a second signal ends it at once; the same within 100 ms counts once', async () => {
+  test('a second signal exits immediately, unless it is a duplicate within 100 ms', async () => {
     const cli = await up('stubborn', ['--grace', '1m'])
     cli.process.kill('SIGTERM')
     cli.process.kill('SIGTERM')
@@ -275,14 +275,14 @@ describe.concurrent('signals', () => {
     expect(cli.out).not.toContain('closed')
   })
 
-  test('another signal is a second one, however soon', async () => {
+  test('two different signals exit immediately, however close together', async () => {
     const cli = await up('stubborn', ['--grace', '1m'])
     cli.process.kill('SIGTERM')
     cli.process.kill('SIGINT')
     expect([130, 143]).toContain(await cli.code())
   })
 
-  test('a handler that blocks the thread delays them', async () => {
+  test('are delayed by a handler that blocks the event loop', async () => {
     const cli = await up('blocking')
     cli.process.kill('SIGTERM')
     expect(await cli.code()).toBe(0)
@@ -308,7 +308,7 @@ describe.concurrent('up', () => {
     expect(lines[1]).toMatchObject({ run: { task: 't', state: 'completed', result: 5 } })
   })
 
-  test('takes its crontab as the truth, runs @reboot at each start, and reads it again on SIGHUP', async () => {
+  test('syncs tasks with its crontab, runs @reboot on each start and reloads on SIGHUP', async () => {
     const data = join(folder, 'hup')
     const crontab = join(folder, 'crontab-hup')
     const mark = join(folder, 'mark')
@@ -341,7 +341,7 @@ describe.concurrent('up', () => {
     expect(await readFile(mark, 'utf8')).toBe('up\nup\n')
   })
 
-  test('--crontab-here keeps the lines on its machine, beside others of that name', async () => {
+  test('--crontab-here pins tasks to the machine, separately from other crontabs with the same name', async () => {
     const data = join(folder, 'here')
     const crontab = join(folder, 'crontab-here')
     await writeFile(crontab, '@reboot echo mine\n0 1 * * * first\n')
@@ -350,7 +350,8 @@ describe.concurrent('up', () => {
     await one.says(/echo mine .*completed/)
     one.process.kill('SIGTERM')
     expect([await one.code(), one.err]).toEqual([0, ''])
-    // Another machine has the same file: what runs at its start is its own, and nothing of the first one is changed.
+    // A second machine uses the same file name. It runs its own @reboot line and leaves the first machine's tasks
+    // unchanged.
     await writeFile(crontab, '@reboot echo yours\n')
     const two = new Cli([...argv, '--crontab-here', 'two'])
     await two.says(/echo yours .*completed/)
@@ -365,7 +366,7 @@ describe.concurrent('up', () => {
     expect([await wrong.code(), wrong.err]).toEqual([2, expect.stringContaining('requires --crontab')])
   })
 
-  test('ends when its terminal is closed, without a crontab to read again', async () => {
+  test('exits on SIGHUP if it has no crontab to reload', async () => {
     const cli = new Cli(['up', '--http', 'off', '--memory'])
     await cli.says('Ctrl-C ends it')
     cli.process.kill('SIGHUP')
@@ -373,7 +374,7 @@ describe.concurrent('up', () => {
     expect(cli.out).toContain('carillon: closed')
   })
 
-  test('ends in an orderly way when its time is over before it has taken its crontab', async () => {
+  test('shuts down gracefully if --for expires before the crontab is imported', async () => {
     const crontab = join(folder, 'crontab-short')
     await writeFile(crontab, '0 1 * * * first\n')
     for (const time of ['1ms', '5ms', '20ms']) {
@@ -384,7 +385,7 @@ describe.concurrent('up', () => {
     }
   })
 
-  test('ends in an orderly way when its output has no reader any more', async () => {
+  test('shuts down gracefully when its output pipe closes', async () => {
     const path = await handlers(
       'pipe.mjs',
       'export const tick = () => 1\nexport const tasks = [{ id: "t", name: "tick", every: "100ms" }]\n',
@@ -398,7 +399,7 @@ describe.concurrent('up', () => {
 })
 
 test.skipIf(process.platform !== 'linux')(
-  'a full disk below its output ends a command with a line, and no node',
+  'ENOSPC on stdout fails a command with one line but does not stop a node',
   async () => {
     const full = await open('/dev/full', 'w')
     const run = (...argv: string[]) =>

@@ -25,7 +25,7 @@ describe('help', () => {
     },
   )
 
-  test('of the whole names every command', async () => {
+  test('at the top level lists every command', async () => {
     for (const argv of [[], ['--help']]) {
       const { code, out } = await carillon(argv)
       expect(code).toBe(0)
@@ -45,7 +45,7 @@ describe('help', () => {
         match => match[1] ?? match[2] ?? '',
       )
       if (argv[0] === 'up') argv.push('--handlers', join(folder, 'none.ts'))
-      // These two would write files: one gets a folder that is not empty, the other one of the test.
+      // These two commands write files. Give `init` a non-empty directory and `install-service` a temporary one.
       if (argv[0] === 'init') argv[1] = import.meta.dirname
       if (argv[0] === 'install-service') argv.push('--to', folder)
       if (part.includes('xargs')) argv.push('some-id')
@@ -57,7 +57,7 @@ describe('help', () => {
   )
 })
 
-describe('an error is one line, with what to do', () => {
+describe('errors are one line with a remedy', () => {
   test.each([
     [
       ['import', 'tab', '--dry-run'],
@@ -108,7 +108,7 @@ describe('an error is one line, with what to do', () => {
       expect(Object.keys(JSON.parse(json.err) as object)).toEqual(['error'])
   })
 
-  test('a fault of our own has no stack trace, unless it is asked for', async () => {
+  test('an internal error has a stack trace only with CARILLON_DEBUG', async () => {
     const node = new FakeNode()
     node.status = async () => {
       throw new TypeError('x is not\na function')
@@ -127,7 +127,7 @@ describe('an error is one line, with what to do', () => {
 })
 
 test.each([['preview 0 9 * * 1-5'], ['schedule mail --cron 0 9 * * 1-5']])(
-  '%s: a pattern without quotes is several words',
+  '%s: an unquoted pattern gets a hint about quoting',
   async line => {
     const { code, err } = await carillon(line.split(' '))
     expect([code, err]).toEqual([2, expect.stringContaining('quote values that contain spaces or *')])
@@ -142,7 +142,7 @@ test.each([
   ['--pattern', '--cron'],
   ['--unique-key', '--key'],
   ['--token', '--token-file, or set CARILLON_TOKEN'],
-])('schedule %s, as elsewhere, is answered with %s', async (flag, ours) => {
+])('the unknown flag schedule %s gets the suggestion %s', async (flag, ours) => {
   const { code, err } = await carillon(['schedule', 'mail', flag, '5'])
   expect(code).toBe(2)
   expect(err).toContain(`unknown option '${flag}'`)
@@ -156,7 +156,7 @@ test.each([
   ['show --id nightly', 'carillon show nightly'],
   ['runs --task', 'carillon runs ID'],
   ['retry --run --wait', 'carillon retry ID'],
-])('%s: an id goes without an option', async (line, instead) => {
+])('%s: the error says to pass the id as an argument', async (line, instead) => {
   const { code, err } = await carillon(line.split(' '))
   expect([code, err]).toEqual([
     2,
@@ -165,7 +165,7 @@ test.each([
   expect(err).toContain(`: ${instead}; see`)
 })
 
-describe('a command finds its node', () => {
+describe('node discovery', () => {
   const api = { url: 'http://127.0.0.1:7410', pid: 1, token: 'from-the-directory' }
   const findApi = async () => api
   const data = join(folder, 'data')
@@ -214,7 +214,7 @@ describe('a command finds its node', () => {
     expect(addresses).toMatchObject([{ url, token }])
   })
 
-  test('never sends a token to a process that took the place of the node', async () => {
+  test("never sends the token to a dead node's address", async () => {
     const nodes = { findApi, isAlive: () => false }
     const { addresses, code, err } = await carillon(['ls', '--data', data], { env: {}, nodes })
     expect(addresses).toEqual([])
@@ -226,7 +226,7 @@ describe('a command finds its node', () => {
     expect(named.addresses).toMatchObject([{ url: api.url, token: undefined }])
   })
 
-  describe('of a data directory with slots', () => {
+  describe('in a data directory with slots', () => {
     const slotted = (): string => join(folder, 'slotted')
     const slot = (n: number): string => join(slotted(), `slot-${n}`)
     const apiOf = (n: number) => ({
@@ -246,7 +246,7 @@ describe('a command finds its node', () => {
 
     for (const n of [2, 9, 10]) mkdirSync(slot(n), { recursive: true })
 
-    test('finds the first that lives, and says which where there are more', async () => {
+    test('uses the first live node and reports the choice if there are several', async () => {
       const several = await ls([9, 10], '--data', slotted())
       expect(several.addresses).toMatchObject([{ url: apiOf(9).url, token: apiOf(9).token }])
       expect(several.err).toBe(
@@ -258,14 +258,14 @@ describe('a command finds its node', () => {
       expect([named.addresses, named.err]).toMatchObject([[{ url: apiOf(10).url }], ''])
     })
 
-    test('gives an address the token of its slot, and no other', async () => {
+    test('sends an address only the token of its own slot', async () => {
       const { addresses } = await ls([9, 10], '--data', slotted(), '--url', apiOf(10).url)
       expect(addresses).toMatchObject([{ url: apiOf(10).url, token: apiOf(10).token }])
       const dead = await ls([9], '--data', slotted(), '--url', apiOf(10).url)
       expect(dead.addresses).toMatchObject([{ url: apiOf(10).url, token: undefined }])
     })
 
-    test('drains none that is not named', async () => {
+    test('requires an explicit node for drain', async () => {
       const { addresses, code, err } = await carillon(['drain', '--data', slotted()], {
         env: {},
         nodes: nodes([9, 10]),
@@ -285,7 +285,7 @@ describe('a command finds its node', () => {
       )
     })
 
-    test('says that none lives', async () => {
+    test('reports that no node is running', async () => {
       const { code, err } = await ls([], '--data', slotted())
       expect([code, err]).toEqual([
         3,
@@ -294,7 +294,7 @@ describe('a command finds its node', () => {
     })
   })
 
-  test('waits for a node that has just opened its directory, and whose API is to come', async () => {
+  test('waits for the API of a starting node', async () => {
     const starting = join(folder, 'starting')
     mkdirSync(starting)
     const startedAt = new Date(NOW - 1000).toISOString()
@@ -308,7 +308,7 @@ describe('a command finds its node', () => {
     expect([addresses, err]).toMatchObject([[{ url: found.url, token: found.token }], ''])
   })
 
-  test('says what is in the way', async () => {
+  test('explains why no node was found', async () => {
     const of = (...argv: string[]) => carillon(['ls', ...argv], { env: {} })
     const none = await of('--data', join(folder, 'none'))
     expect(none.code).toBe(3)
@@ -353,8 +353,8 @@ describe('a command finds its node', () => {
   })
 })
 
-describe('times', () => {
-  test('are short for people', () => {
+describe('text helpers', () => {
+  test('durations and relative times are formatted compactly', () => {
     const lengths = [0, 999, 1000, 1940, 9960, 12_600, 59_700, 61_000, 3_600_000, 93_784_000]
     expect(lengths.map(lengthText)).toEqual([
       '0ms',
@@ -381,7 +381,7 @@ describe('times', () => {
     ).toBe('every 1h30m after each run finishes, jitter up to 500ms')
   })
 
-  test('an exact length is read back as the same', () => {
+  test('exactLength round-trips through parseDuration', () => {
     fc.assert(
       fc.property(fc.integer({ min: 0, max: 1e12 }), ms => {
         expect(parseDuration(exactLength(ms), 'x')).toBe(ms)
@@ -389,7 +389,7 @@ describe('times', () => {
     )
   })
 
-  test('the nearest name is found, and no far one', () => {
+  test('nearest suggests only similar names', () => {
     expect(nearest('hartbeat', ['report', 'heartbeat'])).toBe('heartbeat')
     expect(nearest('Report', ['report'])).toBe('report')
     expect(nearest('xyz', ['report', 'heartbeat'])).toBeUndefined()

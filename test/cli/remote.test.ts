@@ -59,7 +59,7 @@ function start(...argv: string[]): ChildProcess {
   return spawn(process.execPath, [MAIN, ...argv], { cwd: folder, env: { ...process.env, NO_COLOR: '1' } })
 }
 
-/** In this process, with the real client. */
+/** Runs a command in this process with the real HTTP client. */
 const cli = (argv: readonly string[], env: Record<string, string> = { CARILLON_DATA: data }, stdin = '') =>
   carillon(argv, {
     env,
@@ -69,7 +69,7 @@ const cli = (argv: readonly string[], env: Record<string, string> = { CARILLON_D
     sleep: ms => new Promise(resolve => setTimeout(resolve, ms)),
   })
 
-/** Runs it as a process: its exit code and its output. */
+/** Waits for the process and returns its exit code and stderr. */
 async function ended(child: ChildProcess): Promise<{ code: number | null; err: string }> {
   let err = ''
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -100,7 +100,7 @@ describe('the commands and a real node', () => {
     expect(command.out).toMatch(/completed in .*\nhello\n\w+\n$/)
   })
 
-  test('a run that fails: dead, shown, retried, cancelled', async () => {
+  test('a failed task can be listed, retried and cancelled', async () => {
     const failed = await cli(['schedule', 'fails', '--id', 'bad', '--retry', 'off', '--wait'])
     expect(failed.code).toBe(1)
     expect(failed.out).toContain('no route\\nto host')
@@ -121,7 +121,7 @@ describe('the commands and a real node', () => {
     expect((await cli(['status'])).out).toMatch(/^handlers +.*email\.send/m)
   })
 
-  test('refuses', async () => {
+  test('invalid requests are rejected with clear errors', async () => {
     const typo = await cli(['schedule', 'email.sned'])
     expect(typo.code).toBe(1)
     expect(typo.err).toContain('Did you mean email.send?')
@@ -138,10 +138,10 @@ describe('the commands and a real node', () => {
     expect(file.out).toContain('3 tasks: 2 scheduled, 0 replaced, 0 unchanged, 1 rejected')
   })
 
-  test('the corpus of crontabs: twice without a change, then pruned to nothing', async () => {
+  test('every sample crontab imports idempotently and can be pruned', async () => {
     const files = (await readdir(CORPUS)).filter(name => name.endsWith('.crontab'))
     expect(files.length).toBeGreaterThan(5)
-    // Their commands are those of real machines: none may run. So a failure leaves the node frozen, too.
+    // These commands come from real machines and must never run, so the node stays frozen even if the test fails.
     expect((await cli(['freeze', '--for', '1h'])).code).toBe(0)
     for (const file of files) {
       const argv = ['import', 'crontab', join(CORPUS, file), '--json']
@@ -175,7 +175,7 @@ describe('the commands and a real node', () => {
     expect(await id()).toMatchObject({ schedule: { pattern: '0 2 1 1 *' } })
   })
 
-  test('by url: with its token, without, and without a node there', async () => {
+  test('--url works with a valid token and fails with a wrong token or no node', async () => {
     const api = (await findApi(data))!
     expect((await cli(['ls', '--url', api.url], { CARILLON_TOKEN: api.token })).code).toBe(0)
     expect((await cli(['ls'], { CARILLON_URL: api.url, CARILLON_DATA: data })).code).toBe(0)
@@ -190,10 +190,10 @@ describe('the commands and a real node', () => {
     })
   })
 
-  test('a node without an API is named by its process', async () => {
+  test('the error for a node without an API includes its pid', async () => {
     const dataDir = join(folder, 'no-api')
     const node = await createNode({ dataDir })
-    // One that has just started may still open it, and is waited for.
+    // Backdate the start, because the CLI waits for a newly started node to open its API.
     const owner = { pid: process.pid, host: hostname(), startedAt: new Date(0).toISOString() }
     await writeFile(join(dataDir, 'OWNER'), JSON.stringify(owner))
     const { code, err } = await cli(['ls', '--data', dataDir])
@@ -203,7 +203,7 @@ describe('the commands and a real node', () => {
     expect((await cli(['ls', '--data', dataDir])).err).toContain(`No node is running in ${dataDir}`)
   })
 
-  test('a user who may not read the directory is told so', async () => {
+  test('an unreadable data directory gives a permission error', async () => {
     await chmod(data, 0o000)
     const child = spawn(...unprivileged(process.execPath, [MAIN, 'ls', '--data', data]), { cwd: folder })
     const { code, err } = await ended(child)
@@ -212,7 +212,7 @@ describe('the commands and a real node', () => {
     expect(err).toMatch(/^carillon: No permission to read the data directory [^\n]*--token-file\.\n$/)
   })
 
-  test('a port in use is one line, and lets the directory go', async () => {
+  test('a port conflict gives a one-line error and releases the data directory', async () => {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
     const { port } = server.address() as { port: number }
@@ -225,7 +225,7 @@ describe('the commands and a real node', () => {
     await node.close()
   })
 
-  test('a reader that goes away ends ls in silence', async () => {
+  test('ls exits silently when its output pipe closes', async () => {
     const tasks = Array.from({ length: 3000 }, (_, i) => ({
       id: `many-${i}`,
       name: 'email.send',
@@ -245,9 +245,9 @@ describe('the commands and a real node', () => {
     expect(bar.out).toBe('[]\n')
   })
 
-  test('completion asks it', async () => {
+  test('completion queries the node', async () => {
     const complete = async (...words: string[]) => {
-      // The limit is for people; a busy machine must not fail this.
+      // Extend the interactive timeout so that the test passes on a busy machine.
       const sleep = () => new Promise<void>(resolve => setTimeout(resolve, 20_000).unref())
       const { world, ran } = worldOf({ env: { CARILLON_DATA: data }, nodes: SYSTEM_NODES, sleep })
       await runComplete(words, world)

@@ -17,11 +17,14 @@ const text = fc.oneof(
   ),
 )
 
-/** The oracle, without the list of src: terminals act on control characters, and some reverse the line. */
+/**
+ * An independent oracle for unsafe characters: controls that terminals interpret, and controls that reverse text
+ * direction.
+ */
 const isUnsafe = (char: string): boolean => /\p{Cc}|\p{Zl}|\p{Zp}|\p{Bidi_Control}/u.test(char)
 
-describe('a text', () => {
-  test('is printable whatever it was, and stays so', () => {
+describe('a string', () => {
+  test('is escaped safely and idempotently', () => {
     fc.assert(
       fc.property(text, given => {
         const shown = printable(given)
@@ -34,7 +37,7 @@ describe('a text', () => {
     expect(printable('日本 🙂')).toBe('日本 🙂')
   })
 
-  test('is cut to a width by whole graphemes, and padded to it', () => {
+  test('is truncated at grapheme boundaries and padded to a width', () => {
     fc.assert(
       fc.property(text, fc.integer({ min: 0, max: 70 }), (given, width) => {
         const shown = printable(given)
@@ -77,7 +80,7 @@ describe('a table', () => {
     )
   })
 
-  test('cuts nothing without a terminal, nor where there is room', () => {
+  test('is not truncated when piped or when it fits', () => {
     fc.assert(
       fc.property(columns, ({ list, rows }) => {
         const whole = tableLines(list, rows, undefined)
@@ -89,7 +92,7 @@ describe('a table', () => {
     )
   })
 
-  test('cuts first what yields first', () => {
+  test('truncates columns in the order given by `yields`', () => {
     const list = [{ title: 'ID' }, { title: 'NAME', yields: 1 }, { title: 'TEXT', yields: 2, least: 4 }]
     const row = ['an-id-of-20-letters.', 'a-name-of-20-letters', 'a-text-of-20-letters']
     expect(tableLines(list, [row], 60)[1]).toBe(

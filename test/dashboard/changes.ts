@@ -1,6 +1,7 @@
 /**
- * `node test/dashboard/changes.ts`: what somebody changes from the page of the nodes, in a real browser: makes a task and changes it, spreads a herd,
- * and runs again what failed, as it was and with another payload. Each ends at the node. Needs Chromium (`apt-get install chromium`).
+ * Tests dashboard edits in a real browser: creating and editing a task, spreading simultaneous runs, and retrying
+ * failures with the same or a new payload. Each change is verified on the node. Run with `node
+ * test/dashboard/changes.ts`. Needs Chromium (`apt-get install chromium`).
  */
 
 import assert from 'node:assert/strict'
@@ -46,7 +47,7 @@ try {
   await skipping(browser, node)
   await backfilling(browser, node)
   await runningTwice(browser, node)
-  // Chromium tells that the id of a new task is free, and that tasks which have ended are no longer there.
+  // Chromium logs expected 404s for unused task ids and finished tasks.
   const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|mail-\d)"/
   assert.deepEqual(
     browser.complaints.filter(each => !expected.test(each)),
@@ -63,7 +64,7 @@ try {
 console.log(`${looksTaken()} looks at what the page changes`)
 
 async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
-  // What node.schedule() refuses is refused here, at its field, and the keyboard is led there.
+  // The form rejects the same input as node.schedule(), shows the error at the field and focuses it.
   await write(page, '#of-name', 'report')
   await write(page, '#of-cron', '30 25 * * *')
   await holds(page, `text('#hint-cron').includes("has the hour '25'")`)
@@ -82,7 +83,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   assert.deepEqual(made?.payload, { to: HOSTILE })
   assert.deepEqual(made?.policy.tags, ['by-hand'])
 
-  // The form has it as it is, and what is not touched stays.
+  // The edit form shows the current values and preserves untouched fields.
   await holds(page, `document.querySelector('.acts a') !== null`)
   await page.evaluate(`document.querySelector('.acts a').click()`)
   await holds(page, `text('h1') === 'Edit night' && document.querySelector('.note') === null`)
@@ -93,7 +94,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   assert.deepEqual(changed?.payload, { to: HOSTILE })
   assert.equal(changed?.schedule.kind === 'cron' && changed.schedule.pattern, '0 3 * * *')
 
-  // An id that is taken is not taken away.
+  // Creating a task must not overwrite an existing id.
   await page.evaluate(`location.hash = '#/schedule'`)
   await write(page, '#of-name', 'report')
   await write(page, '#of-id', 'night')
@@ -125,7 +126,7 @@ async function skipping(page: Chromium, node: Node<Handlers>): Promise<void> {
   assert.equal((await node.task('payday'))?.nextAt, before)
 }
 
-/** With a task that waits for others, in a frozen mesh. */
+/** Tests backfilling in a frozen mesh, with a task that depends on other tasks. */
 async function backfilling(page: Chromium, node: Node<Handlers>): Promise<void> {
   await node.freeze({ for: '1h', why: 'the database moves' })
   await node.schedule({ id: 'summary', name: 'report', when: { all: ['payday'] } })
@@ -169,7 +170,7 @@ async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {
   const ids = Array.from({ length: 80 }, (_, i) => `digest.${i}`)
   await node.schedule(ids.map(id => ({ id, name: 'report', cron: '0 7 * * *' })))
   await page.evaluate(`location.hash = '#/forecast'`)
-  // With the nightly task, which a day around a change of clocks may have twice, or not at all.
+  // The count includes the nightly task, which can occur twice or not at all around a daylight saving transition.
   await holds(
     page,
     `/8[0-2] runs are scheduled/.test(text('h1')) && text('.need').includes('80 runs start at')`,
@@ -190,7 +191,7 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   await page.evaluate(`location.hash = '#/runs?when=hour'`)
   await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
 
-  // One of them, with a payload of its own.
+  // Retry the runs, then edit the payload of a single run.
   await click(page, '.errors', 'Retry all')
   await holds(page, `text('.said').includes('3 runs retried')`)
   await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
@@ -210,12 +211,12 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
     (await node.runs(String(chosen), { limit: 1 }))[0]?.state
   await eventually(async () => (await stateOf()) === 'completed', 'the edited run completes')
 
-  // The others together: each keeps the rest of its payload.
+  // Edit the remaining runs together. Each keeps its other payload fields.
   await click(page, '.errors', 'Edit and retry')
   await write(page, 'dialog textarea', '{"to": "carl"}')
   await click(page, 'dialog', 'Retry 2 runs')
   await holds(page, `document.querySelector('.errors') === null`)
-  // They are told apart from what still needs somebody.
+  // Retried runs are distinguished from failures that still need attention.
   await holds(page, `text('h1').includes('failed and were retried')`)
   for (const id of ids) assert.equal((await node.runs(id, { limit: 1 }))[0]?.state, 'completed')
 }

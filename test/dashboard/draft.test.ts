@@ -1,4 +1,4 @@
-/** The form of a task: what it makes of texts, and what it says of nights on which clocks change. */
+/** Tests how the task form parses input and describes daylight saving transitions. */
 
 import { expect, test } from 'vitest'
 import { checked, draftOf, emptyDraft, fieldOf, optionsOf, payloadOf } from '../../dashboard/draft.ts'
@@ -25,12 +25,12 @@ test.each([
   { every: '1h', from: 'completion', misfire: { kind: 'all', max: 3 }, keep: { runs: 5 } },
   { at: '2027-03-01T09:00:00.250Z', retry: { max: 3, jitter: false }, timeout: '1m', payload: [1, 'a'] },
   { at: '2027-03-01T09:00:00Z', guarantee: 'at-most-once', tags: ['a', 'b c'], priority: 5 },
-])('a form that nobody touches leaves the task as it is: %j', options => {
+])('an untouched form leaves the task unchanged: %j', options => {
   const task = viewOf({ id: 'a', name: 'work', ...options })
   expect(viewOf(optionsOf(draftOf(task), task))).toEqual(task)
 })
 
-test('what is changed is changed, and the rest stays', () => {
+test('editing a field preserves the other options', () => {
   const task = viewOf({ id: 'a', name: 'work', every: '1h', retry: { max: 3, jitter: false }, tags: ['x'] })
   const draft = { ...draftOf(task), every: '30m', payload: '{"to":"ann"}', tags: 'x, y' }
   const { schedule, policy, payload } = viewOf(optionsOf(draft, task))
@@ -39,7 +39,7 @@ test('what is changed is changed, and the rest stays', () => {
   expect(payload).toEqual({ to: 'ann' })
 })
 
-test('a new task takes from the node what nobody has written', () => {
+test("empty fields of a new task are left to the node's defaults", () => {
   const draft = emptyDraft({ name: 'work', cron: '0 9 * * *', tz: 'UTC' })
   expect(optionsOf(draft)).toEqual({
     name: 'work',
@@ -60,13 +60,13 @@ test.each([
   [{ attempts: 'many' }, 'attempts'],
   [{ retryBase: 'soon' }, 'retryBase'],
   [{ start: '2027-01-02T00:00', end: '2027-01-01T00:00' }, 'end'],
-] as const)('what node.schedule() refuses is told at its field: %j', (wrong, field) => {
+] as const)('a validation error is assigned to its field: %j', (wrong, field) => {
   const { error } = checked(emptyDraft({ name: 'work', ...wrong }), undefined, NOW)
   expect(error?.code).toBe('INVALID')
   expect(error && fieldOf(error)).toBe(field)
 })
 
-test('a name is asked for at the end only', () => {
+test('a missing name is reported only on submit', () => {
   expect(checked(emptyDraft(), undefined, NOW).error).toBeUndefined()
   expect(checked(emptyDraft(), undefined, NOW, true).error?.field).toBe('name')
 })
@@ -78,7 +78,7 @@ function nightsOf(cron: string, dst: object = {}): (string | undefined)[] {
   return [spring, autumn].map(change => change && nightText(schedule as CronSchedule, change))
 }
 
-test('each night on which clocks change is told as it will be', () => {
+test('the effect of each daylight saving transition is described', () => {
   expect(nightsOf('30 2 * * *')).toEqual([
     '02:30 does not exist: the occurrence runs at 03:30',
     '02:30 occurs twice: the task runs the first time',

@@ -1,4 +1,4 @@
-/** What the page says of the mesh itself. */
+/** Tests how the dashboard reports mesh health. */
 
 import { expect, test } from 'vitest'
 import { arcsOf } from '../../dashboard/arcs.ts'
@@ -29,7 +29,7 @@ function storeOf(store: string, more: Partial<MeshView['stores'][number]> = {}):
 const titles = (status: StatusView, now = NOW): string[] =>
   meshNeeds(status, null, now).map(({ title }) => title)
 
-test('a node that is away is one trouble, though copies are missing by it, and may be forgotten', () => {
+test('a lost node and its missing replicas are one issue with a forget action', () => {
   const stores = [storeOf('a'), storeOf('b', { skewMs: -700 }), storeOf('c', { state: 'gone' })]
   const ring = { nodes: [{ node: 'node-c', kept: 12 }] } as unknown as RingView
   const needs = meshNeeds(statusOf({ stores }, { belowReplicas: 12 }), ring, NOW)
@@ -44,13 +44,13 @@ test('a node that is away is one trouble, though copies are missing by it, and m
   expect(needs[1]?.reason).toContain('late')
 })
 
-test('copies that are being made need nobody, and those that nobody makes do', () => {
+test('missing replicas are an issue only if they are not being synced', () => {
   expect(titles(statusOf())).toEqual([])
   expect(titles(statusOf({}, { belowReplicas: 1, copying: 1 }))).toEqual([])
   expect(titles(statusOf({}, { belowReplicas: 1 }))).toEqual(['1 range of 16 has too few replicas'])
 })
 
-test('what stops work is told as such', () => {
+test('issues that stop work are marked as severe', () => {
   const stopped = statusOf({ ready: false, missing: 'two nodes are expected' })
   expect(meshNeeds(stopped, null, NOW)[0]).toMatchObject({
     isBad: true,

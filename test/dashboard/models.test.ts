@@ -1,4 +1,4 @@
-/** What the page of the nodes makes of their answers, without a browser. */
+/** Tests the dashboard's view models without a browser. */
 
 import { expect, test } from 'vitest'
 import { callEach } from '../../dashboard/bulk.ts'
@@ -52,14 +52,14 @@ function runOf(task: string, at: number, more: Partial<RunView> = {}): RunView {
   }
 }
 
-test('a place survives its URL, whatever the id and the filters are', () => {
+test('a route round-trips through its URL with special characters in the id and filters', () => {
   const query = { q: 'a&b=c?#/', state: 'dead' }
   expect(placeOf(hrefOf('tasks', 'a/b~1 %@7', query))).toEqual({ view: 'tasks', id: 'a/b~1 %@7', query })
   expect(placeOf('')).toEqual({ view: '', id: undefined, query: {} })
   expect(placeOf('#/tasks/%E0%A4%A').id).toBe('%E0%A4%A')
 })
 
-test('a run is late beyond the precision of its task, and a retried one is not called late for its retry', () => {
+test("lateness depends on the task's precision and excludes retry delays", () => {
   const late = runOf('a', NOW, { startedAt: NOW + 1500 })
   expect(outcomeOf(late)).toBe('late')
   expect(outcomeOf(late, 'low')).toBe('ok')
@@ -67,7 +67,7 @@ test('a run is late beyond the precision of its task, and a retried one is not c
   expect(latenessOf({ ...late, attempt: 2, latenessMs: 3 })).toBe(3)
 })
 
-test('a run that the history and an event tell of is counted once', () => {
+test('a run in both the history and an event is counted once', () => {
   const recent = new RecentRuns(NOW - 60 * MINUTE)
   const run = runOf('a', NOW)
   const event = {
@@ -87,7 +87,7 @@ test('a run that the history and an event tell of is counted once', () => {
   expect(recent.minutes(NOW + 1000).at(-1)).toMatchObject({ at: NOW, ended: 2, failed: 1 })
 })
 
-test('a run that waits is no longer one that runs, until it goes on', () => {
+test('a run is shown as waiting until it resumes', () => {
   const recent = new RecentRuns(NOW - 60 * MINUTE)
   const { id: run, scheduledAt } = runOf('a', NOW)
   const event = { run, task: 'a', name: 'work', scheduledAt, attempt: 1, node: '' } as const
@@ -100,7 +100,7 @@ test('a run that waits is no longer one that runs, until it goes on', () => {
   expect(seen()).toEqual([['running', NOW + 5, 5]])
 })
 
-test('a busy hour is counted in full, and kept as so many runs that each handler still has its line', () => {
+test('a busy hour is fully counted, and sampling keeps the runs of rare handlers', () => {
   const recent = new RecentRuns(NOW - 60 * MINUTE)
   const events = Array.from({ length: 10_000 }, (_, i) => {
     const at = NOW + i * 300
@@ -120,21 +120,21 @@ test('a busy hour is counted in full, and kept as so many runs that each handler
   expect(runs.filter(({ name }) => name === 'rare')).toHaveLength(100)
   const busy = runs.filter(({ name }) => name === 'busy').map(({ scheduledAt }) => scheduledAt - NOW)
   expect(Math.max(...busy.map((at, i) => at - (busy[i - 1] ?? 0)))).toBeLessThan(MINUTE / 2)
-  // The history tells of the same, and of fewer.
+  // The history returns a subset of the same runs.
   recent.add(
     events.slice(5000).map(({ at }, i) => runOf(`t-${i + 5000}`, at, { startedAt: at, endedAt: at })),
   )
   expect(recent.total(NOW + 50 * MINUTE).ended).toBe(10_000)
 })
 
-test('what was before the first known run is unknown, not none', () => {
+test('minutes before the first known run are unknown instead of zero', () => {
   const minutes = new RecentRuns(NOW).minutes(NOW + 2 * MINUTE)
   expect(minutes).toHaveLength(60)
   expect(minutes.filter(({ ended }) => ended === 0)).toHaveLength(3)
   expect(minutes[0]?.ended).toBeNull()
 })
 
-test('what needs a look comes first, and tasks that run once share the line of their handler', () => {
+test("timeline rows with problems come first, and one-shot tasks share their handler's row", () => {
   const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
   const once = { schedule: { kind: 'at', at: NOW }, nextAt: null } as const
   const tasks = [
@@ -161,7 +161,7 @@ test('what needs a look comes first, and tasks that run once share the line of t
   ])
 })
 
-test('a run that has not ended goes up to now, also if it is older than what is shown', () => {
+test('an unfinished run extends to now, even if it started before the visible range', () => {
   const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
   const open = (task: string, at: number, state: 'running' | 'waiting') =>
     runOf(task, at, { name: 'mail', state, endedAt: null })
@@ -177,7 +177,7 @@ test('a run that has not ended goes up to now, also if it is older than what is 
   ])
 })
 
-test('the next instants are those of the schedule, also over the night on which clocks change', () => {
+test('upcoming occurrences follow the schedule across a daylight saving transition', () => {
   const schedule = {
     kind: 'cron',
     pattern: '0 9 * * *',
@@ -193,7 +193,7 @@ test('the next instants are those of the schedule, also over the night on which 
   expect(scheduleInWords(schedule, NOW)).toBe('At 09:00, Europe/Paris')
 })
 
-test('what needs somebody has its reason, and the tasks that can run again', () => {
+test('each issue lists its reason and its retryable tasks', () => {
   const status = {
     mesh: null,
     now: NOW,
@@ -240,7 +240,7 @@ test('what needs somebody has its reason, and the tasks that can run again', () 
   ).toEqual([])
 })
 
-test('a recurring task that fails needs somebody, the more often the more, and those of one handler together', () => {
+test('failing recurring tasks are grouped by handler and escalate with repeated failures', () => {
   const failed = (id: string, failures: number, more: Partial<TaskView> = {}) =>
     taskOf(id, { lastRun: { state: 'failed', endedAt: NOW, failures }, ...more })
   const well = taskOf('well', { lastRun: { state: 'completed', endedAt: NOW, failures: 0 } })
@@ -262,7 +262,7 @@ test('a recurring task that fails needs somebody, the more often the more, and t
   ])
 })
 
-test('each state of a run has a story', () => {
+test('each run state has a description', () => {
   const error = { name: 'Error', message: 'refused' }
   const story = (more: Partial<RunView>) => storyOf(runOf('a', NOW, more), taskOf('a'), NOW + 10_000)
   expect(story({})).toBe('The run started on time and completed after 45ms.')
@@ -275,7 +275,7 @@ test('each state of a run has a story', () => {
     expect(story({ state }).length).toBeGreaterThan(20)
 })
 
-test('a list reads pages as they are needed, and looks for a part of an id in all of them', async () => {
+test('the task list loads pages lazily and searches all pages for an id substring', async () => {
   const all = Array.from({ length: 2300 }, (_, i) => taskOf(`t-${i}`))
   let asked = 0
   const mesh = {
@@ -291,14 +291,14 @@ test('a list reads pages as they are needed, and looks for a part of an id in al
   expect([list.rows.length, list.isWhole, asked]).toEqual([1000, false, 1])
   const found = new TaskList(mesh, {}, 'T-22', () => undefined)
   await found.fill(1000)
-  // One has that for its key, and comes first.
+  // The task whose key matches the search comes first.
   expect([found.rows.length, found.isWhole, found.seen]).toEqual([112, true, 2300])
   expect(found.rows[0]?.id).toBe('key-17')
   found.put('t-22', null)
   expect(found.rows.some(({ id }) => id === 't-22')).toBe(false)
 })
 
-test('a short list stays in the order of what comes next while tasks go on', async () => {
+test('a short task list stays sorted by next run as tasks update', async () => {
   const all = [1, 2, 3].map(n => taskOf(`t-${n}`, { nextAt: NOW + n * MINUTE }))
   const list = new TaskList({ tasks: async () => ({ items: all, after: null }) }, {}, '', () => undefined)
   await list.fill(10)
@@ -306,7 +306,7 @@ test('a short list stays in the order of what comes next while tasks go on', asy
   expect(list.rows.map(({ id }) => id)).toEqual(['t-2', 't-1', 't-3'])
 })
 
-test('a line of a crontab is called by its command, and found by it', async () => {
+test('a crontab task is labelled and searchable by its command', async () => {
   const id = 'crontab:crontab:00321b06318a9001'
   const line = taskOf(id, { name: 'command', payload: { command: 'backup --all', env: {} } })
   const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
@@ -321,7 +321,7 @@ test('a line of a crontab is called by its command, and found by it', async () =
   expect(list.rows.map(({ label }) => label)).toEqual(['backup --all'])
 })
 
-test('a call for many tasks goes on after a refusal, and tells of it', async () => {
+test('a bulk action continues after a rejection and reports it', async () => {
   const call = async (id: string) => {
     if (id === '3') throw new CarillonError('CONFLICT', 'it is paused')
   }
@@ -329,7 +329,7 @@ test('a call for many tasks goes on after a refusal, and tells of it', async () 
   expect(await callEach(ids, call)).toEqual({ done: 19, refused: 1, why: 'it is paused' })
 })
 
-test('times away have one unit where a second one says nothing', () => {
+test('relative times omit an insignificant second unit', () => {
   expect(
     [250, 5400, 65_000, 45 * MINUTE + 9000, -3 * 3_600_000, 50 * 3_600_000].map(ms =>
       awayText(NOW + ms, NOW),
@@ -337,14 +337,14 @@ test('times away have one unit where a second one says nothing', () => {
   ).toEqual(['now', 'in 5s', 'in 1m 5s', 'in 45m', '3h ago', 'in 2d'])
 })
 
-test('errors that differ by numbers only are one, and the largest group is first', () => {
+test('errors that differ only in numbers are grouped, largest group first', () => {
   const failed = (task: string, message: string) =>
     runOf(task, NOW, { state: 'failed', error: { name: 'Error', message } })
   const runs = [failed('a', 'no row 17'), failed('b', 'refused'), failed('c', 'no row 18')]
   expect(errorGroups(runs).map(group => group.runs.map(({ task }) => task))).toEqual([['a', 'c'], ['b']])
 })
 
-test('runs that failed and were retried are not told as if they still stood open', () => {
+test('the summary separates retried runs from unresolved failures', () => {
   const ends = { completed: 90, failed: 5, cancelled: 0, missed: 0, skipped: 0, unknown: 1 }
   const counts = [{ hour: NOW, name: 'work', ...ends }] as RunCount[]
   const group = (key: string, count: number) => ({
@@ -355,12 +355,12 @@ test('runs that failed and were retried are not told as if they still stood open
   expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
   expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
   expect(told([])).toBe('96 runs finished. 6 failed and were retried.')
-  // Of more than are read it is not known how many still stand.
+  // If not all failures were loaded, the number of unresolved failures is unknown.
   expect(told([group('a', 2)], false)).toBe('96 runs finished. 6 failed.')
   expect(endsText([], [], true)).toBe('nothing ran.')
 })
 
-test('a run that was begun twice is told with the node that lost it, by its short name', () => {
+test('the description of a restarted run names the node that lost the first attempt', () => {
   const [lost, other] = ['A', 'B'].map(each => `12D3KooW${each.repeat(44)}`) as [string, string]
   const attempt = { worker: '', latenessMs: 0 }
   const story = explained(
@@ -389,14 +389,14 @@ test('a run that was begun twice is told with the node that lost it, by its shor
   expect(story).toMatch(/The clock of node BBBBBBBB is 300 ms ahead\.$/)
 })
 
-test('last night begins in the evening before, and goes on until the morning', () => {
+test('the "last night" period runs from the previous evening to the morning', () => {
   const at = (day: number, hour: number) => new Date(2026, 11, day, hour).getTime()
   expect(periodOf('night', at(20, 9))).toEqual({ since: at(19, 18), until: at(20, 8) })
   expect(periodOf('night', at(20, 3))).toEqual({ since: at(19, 18), until: undefined })
   expect(periodOf('night', at(20, 22))).toEqual({ since: at(19, 18), until: at(20, 8) })
 })
 
-test('failing tasks beyond those that the page looks at are found by their runs, and read once', async () => {
+test('failing tasks outside the loaded set are found through their runs and fetched once', async () => {
   const read: string[] = []
   const runs = ['seen', 'far', 'far', 'gone'].map(task => ({ task }) as RunView)
   const found = await failedLately(

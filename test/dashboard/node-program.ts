@@ -1,4 +1,4 @@
-/** A node of the page's tests as a process of its own: its options come as JSON, and it tells where its API is (node-process.ts). */
+/** A node process for dashboard tests. It takes JSON options and reports its API address (see node-process.ts). */
 
 import { createNode } from '../../src/index.ts'
 

@@ -1,7 +1,7 @@
 /**
- * `node test/dashboard/nodes.ts`: the page that nodes serve, in a real browser on a real mesh of three: signing in, what needs somebody, tasks
- * and one of them, by mouse and keyboard; what users wrote stays text, and axe finds nothing, in the light and in the dark. Then a node
- * with 100,000 tasks. Needs Chromium (`apt-get install chromium`).
+ * Tests the dashboard in a real browser on a three-node mesh: sign-in, issues, the task list and task details, by mouse
+ * and keyboard. User input must stay escaped, and axe must pass in light and dark mode. Also tests a node with 100,000
+ * tasks. Run with `node test/dashboard/nodes.ts`. Needs Chromium (`apt-get install chromium`).
  */
 
 import assert from 'node:assert/strict'
@@ -17,7 +17,7 @@ import { click, fair, holds, looksTaken, signIn, write } from '../support/page-l
 const TOKEN = 'a-token-that-only-this-test-knows'
 const HOSTILE = '<img src=x onerror="document.title=`taken`">'
 const MANY = 100_000
-/** Of rows in the document, whatever the number of tasks. */
+/** Maximum rows in the DOM, regardless of the number of tasks. */
 const ROWS_MAX = 200
 
 const handlers: Handlers = {
@@ -38,7 +38,7 @@ try {
   browser = await Chromium.open(chromiumPath)
   await mesh(browser)
   await manyTasks(browser)
-  // Chromium tells of the refused token, and that the task which has ended is no longer there.
+  // Chromium logs the expected 401 for the wrong token and 404 for the finished task.
   const expected = /401 \(Unauthorized\)|404 \(Not Found\).*\/v1\/tasks\/order-9"/
   assert.deepEqual(
     browser.complaints.filter(each => !expected.test(each)),
@@ -78,7 +78,7 @@ async function mesh(page: Chromium): Promise<void> {
   await holds(page, `document.querySelector('#problem').textContent.includes('is not valid')`)
   await signIn(page, TOKEN)
 
-  // The overview says what is so, and what to do.
+  // The overview shows the issues and their remedies.
   await holds(page, `document.querySelector('h1').textContent.includes('2 issues need attention')`)
   await holds(
     page,
@@ -88,7 +88,7 @@ async function mesh(page: Chromium): Promise<void> {
   await holds(page, `document.querySelectorAll('.chart canvas').length === 2`)
   await fair(page, 'the overview')
 
-  // By keyboard to a task.
+  // Navigate to a task by keyboard.
   await page.press('/')
   await holds(page, `document.activeElement.id === 'find'`)
   for (const letter of 'invo') await page.press(letter)
@@ -100,7 +100,7 @@ async function mesh(page: Chromium): Promise<void> {
   await fair(page, 'a task that failed')
   assert.notEqual(await page.evaluate('document.title'), 'taken')
 
-  // A message lets a run go on, and the page sees it by itself.
+  // A message resumes the run, and the dashboard updates without a reload.
   await page.evaluate(`location.hash = '#/tasks/order-9'`)
   await holds(page, `text('.why').includes('is waiting for the message')`)
   await click(page, '.top .acts', 'Send a message')
@@ -108,7 +108,7 @@ async function mesh(page: Chromium): Promise<void> {
   await click(page, 'dialog', 'Send')
   await holds(page, `text('.why').includes('completed')`)
 
-  // What failed, in two clicks.
+  // Failed runs are two clicks away.
   await page.evaluate(`document.querySelector('nav a[href="#/runs"]').click()`)
   await page.until(`document.querySelector('nav a[href="#/runs?when=hour"]') !== null`)
   await page.evaluate(`document.querySelector('nav a[href="#/runs?when=hour"]').click()`)
@@ -126,7 +126,7 @@ async function mesh(page: Chromium): Promise<void> {
   await small(page, ['ended', 'id', 'state', 'handler', 'node', 'result', 'end'])
   await fair(page, 'the runs')
 
-  // Several at once; filters and the token outlast a reload.
+  // Test bulk actions. Filters and the token must survive a reload.
   await page.evaluate(`location.hash = '#/tasks?name=beat'`)
   await holds(page, `text('h1') === '2 matching tasks'`)
   await page.evaluate(`document.querySelector('thead input').click()`)
@@ -137,7 +137,7 @@ async function mesh(page: Chromium): Promise<void> {
   await holds(page, `text('h1') === '2 matching tasks'`)
 }
 
-/** A list has all of a row on a small screen, too. */
+/** Checks that a list shows all cells of a row on a small screen. */
 async function small(page: Chromium, cells: readonly string[]): Promise<void> {
   await page.resize(390, 900)
   for (const cell of cells)
@@ -162,7 +162,7 @@ async function manyTasks(page: Chromium): Promise<void> {
   await signIn(page, TOKEN)
   await holds(page, `document.querySelectorAll('tbody tr').length > 10`)
   await page.evaluate(`document.querySelector('thead input').click()`)
-  // All of them are read for that.
+  // Selecting all tasks loads every page.
   await page.until(`document.querySelector('.bulk b')?.textContent === '100,000 selected'`, 90)
   const frameMs = await page.evaluate(`(async () => {
     const from = performance.now()

@@ -1,7 +1,8 @@
 /**
- * `node test/dashboard/outage.ts`: the page stays live while the node that served it is killed, shows what it knew last where there is no other, and
- * a viewer no button that it may not press, and is as light after 20,000 events as after the first 10,000. A real mesh of three, a process each, in a real browser. With `--measure` it tells
- * as well what an open page costs. Needs Chromium (`apt-get install chromium`).
+ * Tests the dashboard in a real browser against three node processes. It must stay live when its node is killed, show
+ * the last known data if no node is left, hide actions from viewers, and not grow between 10,000 and 20,000 events. Run
+ * with `node test/dashboard/outage.ts`. Add `--measure` to print the cost of an open dashboard. Needs Chromium
+ * (`apt-get install chromium`).
  */
 
 import assert from 'node:assert/strict'
@@ -19,7 +20,7 @@ import { click, fair, holds, looksTaken, signIn } from '../support/page-looks.ts
 const TOKEN = 'a-token-that-only-this-test-knows'
 /** Each run has two events. */
 const RUNS = 5000
-/** Of the heap, in bytes: what a garbage collection leaves differs a little each time. */
+/** Allowed heap growth in bytes. The heap size after garbage collection varies slightly. */
 const GROWTH_MAX = 2 * 1024 * 1024
 const MEASURED_MS = 30_000
 const PROGRAM = join(import.meta.dirname, 'node-program.ts')
@@ -40,7 +41,7 @@ try {
     { id: 'report.daily', name: 'beat', cron: '0 9 * * 1-5', tz: 'Europe/Paris' },
   ])
   await viewer(browser, url, calls)
-  // It leaves the page open: another tab would get its token from there, and not ask for one.
+  // measure() leaves the dashboard open. Another tab would get the token from it and skip the sign-in.
   if (process.argv.includes('--measure')) await measure(browser, url, file)
   else {
     await browser.show(url)
@@ -51,7 +52,7 @@ try {
   await joined(browser, url)
   await killed(browser, calls)
   await silent(browser)
-  // Chromium tells of each request that the dead node did not take, or a busy one.
+  // Chromium logs each failed request to a dead or busy node.
   const expected =
     /503 \(Service Unavailable\)|ERR_CONNECTION_REFUSED|ERR_CONNECTION_RESET|ERR_INCOMPLETE_CHUNKED_ENCODING|ERR_EMPTY_RESPONSE/
   assert.deepEqual(
@@ -89,14 +90,14 @@ async function start(...names: readonly string[]): Promise<string[]> {
   return urls
 }
 
-/** A node that joins after the page was loaded is called by it, too. */
+/** Checks that the dashboard also uses a node that joins after it was loaded. */
 async function joined(page: Chromium, first: string): Promise<void> {
   await page.evaluate('globalThis.isOld = true')
   const url = (await start('d')).at(-1) as string
   page.origins.push(url)
   const views = ['runs', 'tasks']
   await until(async () => {
-    // Whoever looks at another view has a new page.
+    // Switching views reloads the dashboard.
     views.reverse()
     await page.evaluate(`location.hash = '#/${views[0]}'`).catch(() => undefined)
     await new Promise(resolve => setTimeout(resolve, 500))
@@ -106,7 +107,7 @@ async function joined(page: Chromium, first: string): Promise<void> {
   assert.equal(await page.evaluate(`fetch('${url}/v1/ready').then(({ status }) => status, String)`), 200)
 }
 
-/** Who may only look is shown what there is, and no button for it. */
+/** Checks that a viewer sees the data but no action buttons. */
 async function viewer(page: Chromium, url: string, calls: HttpClient): Promise<void> {
   const { key } = await calls.keys.add({ name: 'who-looks', role: 'viewer' })
   await page.show(`${url}/#/tasks/heartbeat`)
@@ -121,7 +122,7 @@ async function viewer(page: Chromium, url: string, calls: HttpClient): Promise<v
   await holds(page, `document.querySelector('#token') !== null`)
 }
 
-/** What happens leaves nothing behind: neither in the heap nor in the document. */
+/** Checks that events leak neither heap memory nor DOM nodes. */
 async function steady(page: Chromium, calls: HttpClient): Promise<void> {
   const before = await sizeOf(page)
   await happens(page, calls, 'first')
@@ -139,7 +140,7 @@ async function steady(page: Chromium, calls: HttpClient): Promise<void> {
 async function happens(page: Chromium, calls: HttpClient, name: string): Promise<void> {
   const ended = `Number((/([0-9,]+) runs/.exec(text('.top')) ?? [0, '0'])[1].replaceAll(',', ''))`
   const before = Number(await page.evaluate(ended))
-  // Not all at once: a node leaves events out when there are too many.
+  // Spread the runs out, because a node drops events above its rate limit.
   const from = Date.now() + 2000
   const tasks = Array.from({ length: RUNS }, (_, i) => ({
     id: `${name}-${i}`,
@@ -153,7 +154,7 @@ async function happens(page: Chromium, calls: HttpClient, name: string): Promise
   })
   await page.evaluate('new Promise(resolve => setTimeout(resolve, 2000))')
   const told = Number(await page.evaluate(ended)) - before
-  // On a machine that is too busy some are left out, and the page says that there were more.
+  // On a busy machine some events are dropped, and the dashboard reports that.
   console.log(`of ${RUNS} runs the page was told of ${told}`)
   assert.ok(told > RUNS / 5, `the page was told of ${told} runs only`)
 }
@@ -182,7 +183,7 @@ async function killed(page: Chromium, calls: HttpClient): Promise<void> {
     `text('h1').startsWith('3 of 4 nodes are live') && text('.needs').includes('Restart the node')`,
   )
   await fair(page, 'the mesh without a node')
-  // It goes on to follow what happens, and to do what it is told.
+  // The dashboard still receives events and performs actions.
   await page.evaluate(`location.hash = '#/tasks/heartbeat'`)
   await holds(page, `document.querySelectorAll('.runs li').length > 3`)
   const newest = `document.querySelector('.runs a').textContent`
@@ -193,14 +194,14 @@ async function killed(page: Chromium, calls: HttpClient): Promise<void> {
   )
   await holds(page, `text('.top').includes('The task is paused')`)
   assert.equal((await calls.task('heartbeat'))?.state, 'paused')
-  // Also who signs in now is let in by another node.
+  // Signing in also works through another node.
   await click(page, '.frame', 'Sign out')
   await holds(page, `document.querySelector('#token') !== null`)
   await signIn(page, TOKEN)
   await holds(page, `text('.live').includes('(failover)')`)
 }
 
-/** A node that is alone goes, and comes back. */
+/** Stops and restarts a standalone node. */
 async function silent(page: Chromium): Promise<void> {
   const listen = `127.0.0.1:${await freePort()}`
   const url = `http://${listen}`
@@ -215,7 +216,7 @@ async function silent(page: Chromium): Promise<void> {
   await page.show(url)
   await signIn(page, TOKEN)
   await holds(page, `text('h1') === '51 tasks, no issues.' && text('.live').startsWith('connected to')`)
-  // All columns of the head stay above the rows, and runs are in the order of their ends.
+  // All column headers stay above the rows, and runs are sorted by end time.
   await page.evaluate(`location.hash = '#/tasks'`)
   await holds(page, `document.querySelectorAll('.tasks tbody .id').length > 30`)
   await page.evaluate('scrollTo(0, 700)')
@@ -231,7 +232,7 @@ async function silent(page: Chromium): Promise<void> {
     page,
     `text('.live') === 'disconnected, retrying' && text('.as-of').startsWith('No response since')`,
   )
-  // Also views that are opened only now have what they had.
+  // Views opened during the outage also show their last known data.
   await page.evaluate(`location.hash = '#/tasks'`)
   await holds(page, `text('h1') === '51 tasks' && text('tbody').includes('heartbeat')`)
   await page.evaluate(`location.hash = '#/'`)
@@ -273,7 +274,7 @@ function kib(bytes: number): string {
   return `${Math.ceil(bytes / 1024)} KiB`
 }
 
-/** Of each node, percent of one core, by the kernel's account. */
+/** Returns each node's CPU usage in percent of one core, as reported by the kernel. */
 async function cpuShare(): Promise<number[]> {
   const read = (): number[] =>
     nodes.map(({ child }) => {

@@ -1,4 +1,4 @@
-/** Failed runs once more, with the payload that they had or another one. */
+/** Tests retrying failed runs with the same or a new payload. */
 
 import { expect, test } from 'vitest'
 import { errorGroups } from '../../dashboard/error-groups.ts'
@@ -25,7 +25,7 @@ function failedRun(task: string, endedAt = NOW): RunView {
   }
 }
 
-/** What is asked of a mesh with three tasks: a one-shot that is dead, one that recurs, and one that has ended. */
+/** Records calls to a fake mesh with a dead one-shot task, a recurring task and a finished task. */
 function fakeCalls() {
   const asked: unknown[] = []
   const policy = { ...DEFAULT_POLICY, tags: ['finance'], priority: 5 }
@@ -63,7 +63,7 @@ function fakeCalls() {
   return { calls, asked }
 }
 
-test('runs go on as they were; one that has not failed any more is let be', async () => {
+test('a bulk retry counts retried, no longer failed and rejected runs', async () => {
   const { calls, asked } = fakeCalls()
   const runs = ['once', 'daily', 'ended', 'full'].map(task => failedRun(task))
   const outcome = await redrive(calls, runs)
@@ -73,7 +73,7 @@ test('runs go on as they were; one that has not failed any more is let be', asyn
   )
 })
 
-test('a one-shot gets the other payload, and a recurring task a stand-in that runs once', async () => {
+test('a new payload retries a one-shot task and schedules a one-shot copy of a recurring task', async () => {
   const { calls, asked } = fakeCalls()
   const outcome = await redrive(calls, [failedRun('once'), failedRun('daily')], payload =>
     mergePatched(payload, { to: 'carl', copy: null }),
@@ -90,6 +90,6 @@ test('a one-shot gets the other payload, and a recurring task a stand-in that ru
   for (const field of ['id', 'every', 'anchor', 'overlap']) expect(standIn).not.toHaveProperty(field)
 })
 
-test('a run that failed twice is one', () => {
+test('a run that failed twice is listed once', () => {
   expect(errorGroups([failedRun('a', NOW + 9), failedRun('b'), failedRun('a')])[0]?.runs).toHaveLength(2)
 })

@@ -1,6 +1,6 @@
 /**
- * A mesh of three whose page is worth a look at once: the shipped engine has lived through some hours on virtual time, and goes on in real
- * time. Its nodes have the HTTP API, which a test mesh by itself has not.
+ * A three-node mesh with realistic dashboard data. The real engine runs for several hours of virtual time and then
+ * continues in real time. Unlike in a plain test mesh, the nodes serve the HTTP API.
  */
 
 import type { HttpServer } from '../../src/api/contracts/server.ts'
@@ -12,7 +12,7 @@ import { createTestMesh, type TestMesh } from '../../testing/index.ts'
 export const SCENE_TOKEN = 'a-token-that-only-this-test-knows'
 const HOUR_MS = 3_600_000
 const TICK_MS = 100
-/** So long ago a node died. */
+/** How long ago a node crashed. */
 const TROUBLE_MS = 4 * 60_000
 
 export interface Scene {
@@ -21,7 +21,7 @@ export interface Scene {
   close(): Promise<void>
 }
 
-/** A town's bells and books: what people would schedule, with some that take long, come late or fail. */
+/** Realistic sample handlers, some of which are slow, late or failing. */
 function handlers(sleep: (ms: number) => Promise<void>): Handlers {
   return {
     beat: () => 'ok',
@@ -56,7 +56,7 @@ const WELL: readonly TaskOptions[] = [
   { id: 'heartbeat', name: 'beat', every: '30s' },
   { id: 'sync.orders', name: 'sync', every: '5m' },
   { id: 'cache.warm', name: 'beat', every: '10m' },
-  // Due ten minutes from now, whatever the time is: no run comes after the one that is begun twice.
+  // Always due in ten minutes, so the restarted run stays the task's latest run.
   { id: 'search.index', name: 'index', every: '20m', anchor: new Date(Date.now() + 600_000) },
   { id: 'report.hourly', name: 'report', cron: '40 * * * *', payload: { to: 'team@example.com' } },
   {
@@ -115,7 +115,7 @@ export async function openScene(kind: 'empty' | 'full' | 'trouble', hours = 1.1)
   }
 }
 
-/** A node dies while it runs something, and the clock of another is wrong. Returns those that are there. */
+/** Crashes a node during a run and skews another node's clock. Returns the surviving nodes. */
 async function lose(mesh: TestMesh<Handlers>): Promise<number[]> {
   await mesh.node.trigger('search.index')
   await mesh.advance('30s')

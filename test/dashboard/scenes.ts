@@ -1,7 +1,7 @@
 /**
- * `node test/dashboard/scenes.ts`: the page of a mesh with an hour behind it, a node gone and tasks that fail, and of one that has just begun: what it
- * says of them, and that axe finds nothing. With `--pictures` it draws those of the README and the docs anew. Needs Chromium
- * (`apt-get install chromium`).
+ * Checks the dashboard's text and accessibility for a new mesh, and for a mesh with history, a lost node and failing
+ * tasks. Run with `node test/dashboard/scenes.ts`. Add `--pictures` to regenerate the screenshots in the README and
+ * docs. Needs Chromium (`apt-get install chromium`).
  */
 
 import assert from 'node:assert/strict'
@@ -13,7 +13,7 @@ import { fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts
 import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
 
 const DOCS = join(import.meta.dirname, '../../docs')
-/** A picture of a page is mostly paper: it stays small. */
+/** Screenshots are mostly background, so they compress well. */
 const PICTURE_BYTES_MAX = 100 * 1024
 
 let browser: Chromium | undefined
@@ -30,7 +30,7 @@ try {
   await enter(browser, scene)
   await holds(browser, `text('h1') === 'Nothing is scheduled yet.' && text('pre').includes('node.schedule')`)
   await fair(browser, 'an empty overview')
-  // Chromium tells that a task which has ended is no longer there, and that the tab of the first mesh still asks while that closes.
+  // Chromium logs a 404 for the finished task, and failed requests while the first mesh shuts down.
   const expected =
     /ERR_CONNECTION_REFUSED|503 \(Service Unavailable\)|404 \(Not Found\).*\/v1\/tasks\/invoice-7"/
   const others = browser.complaints.filter(each => !expected.test(each))
@@ -69,7 +69,7 @@ async function trouble(page: Chromium): Promise<void> {
   await fair(page, 'the overview of a mesh in trouble')
   await picture(page, 'page-overview')
 
-  // A list tells what is wrong with a task that is scheduled all the same.
+  // The list shows a task's problem even if its state is "scheduled".
   await page.evaluate(`location.hash = '#/tasks'`)
   await holds(
     page,
@@ -78,7 +78,7 @@ async function trouble(page: Chromium): Promise<void> {
   await fair(page, 'tasks that fail')
 
   await page.evaluate(`location.hash = '#/tasks/search.index'`)
-  // A node died under it, and another began it again.
+  // A node crashed during this run, and another node restarted it.
   await holds(
     page,
     `text('.why').includes('started more than once') && document.querySelectorAll('.attempts rect').length === 2`,
@@ -104,7 +104,7 @@ async function trouble(page: Chromium): Promise<void> {
 async function picture(page: Chromium, name: string): Promise<void> {
   if (!process.argv.includes('--pictures')) return
   await page.picture(1200)
-  // Charts are drawn anew at another width.
+  // Wait for the charts to redraw at the new width.
   await page.evaluate('new Promise(resolve => setTimeout(resolve, 1500))')
   const { data } = await page.ask('Page.captureScreenshot', {
     format: 'webp',

@@ -21,12 +21,12 @@ const as = (key: string, method: string, path: string, body?: unknown): Promise<
   bed.request(method, path, body, { authorization: `Bearer ${key}` })
 
 describe('access keys', () => {
-  test.each(ROUTES)('$method $path is refused to all below $role', async ({ method, path, role, body }) => {
+  test.each(ROUTES)('$method $path rejects roles below $role', async ({ method, path, role, body }) => {
     for (const each of ROLES) {
-      // It would go on for ever.
+      // The event stream would never end.
       if (path === '/v1/events') continue
       const url = path.replace(/\{\w+\}/, 'nobody')
-      // A body of another form: what is allowed changes nothing here.
+      // Send an invalid body so that authorized requests change nothing.
       const { status, body: answer } = await as(keys.get(each) ?? '', method, url, body && 'nonsense')
       const isBelow = role !== 'anyone' && ROLES.indexOf(each) < ROLES.indexOf(role)
       expect([each, status === 403, answer.error?.code === 'FORBIDDEN']).toEqual([each, isBelow, isBelow])
@@ -55,7 +55,7 @@ describe('access keys', () => {
     }
   })
 
-  test('are told whose they are', async () => {
+  test('are identified by /v1/caller', async () => {
     for (const role of ROLES)
       expect((await as(keys.get(role) ?? '', 'GET', '/v1/caller')).body).toEqual({
         name: `the-${role}`,
@@ -64,7 +64,7 @@ describe('access keys', () => {
     expect((await bed.request('GET', '/v1/caller')).body).toEqual({ name: 'token', role: 'admin' })
   })
 
-  test('are listed without what lets in, and refused once they are revoked', async () => {
+  test('are listed without their secret and rejected once revoked', async () => {
     const key = await add({ name: 'short', role: 'viewer', ttl: '90d' })
     expect(key).toMatch(/^crk_[\w-]{43}$/)
     const list = await bed.request('GET', '/v1/keys')
@@ -81,7 +81,7 @@ describe('access keys', () => {
     expect((await bed.request('DELETE', '/v1/keys/short')).body).toEqual({ name: 'short', revoked: false })
   })
 
-  test('a stream of events ends with its key', async () => {
+  test('revoking a key closes its event stream', async () => {
     const key = await add({ name: 'watcher', role: 'viewer' })
     const { status, body } = await fetch(`${bed.url}/v1/events`, {
       headers: { authorization: `Bearer ${key}` },
@@ -91,7 +91,7 @@ describe('access keys', () => {
     for await (const _ of body as unknown as AsyncIterable<Uint8Array>);
   })
 
-  test('end by themselves', async () => {
+  test('expire after their ttl', async () => {
     const key = await add({ name: 'brief', role: 'viewer', ttl: '4s' })
     expect((await as(key, 'GET', '/v1/status')).status).toBe(200)
     await expect.poll(async () => (await as(key, 'GET', '/v1/status')).status).toBe(401)
@@ -104,13 +104,13 @@ describe('access keys', () => {
     [{ name: 'x', role: 'root' }, 'INVALID', 'role'],
     [{ name: 'x' }, 'INVALID', undefined],
     [{ name: 'x', role: 'viewer', ttl: 'soon' }, 'INVALID', 'ttl'],
-  ])('%j is refused', async (options, code, field) => {
+  ])('%j is rejected', async (options, code, field) => {
     const { error } = (await bed.request('POST', '/v1/keys', options)).body
     expect(error?.code).toBe(code)
     if (field !== undefined) expect(error?.field).toBe(field)
   })
 
-  test('name who changed what', async () => {
+  test('are named in audit events', async () => {
     const told: EngineEvent[] = []
     const listener = (event: EngineEvent): void => void told.push(event)
     bed.node.on('changed', listener)

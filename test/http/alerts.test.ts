@@ -46,7 +46,7 @@ test.each([
   [{ command: 'true', again: '1s' }, 'again'],
   [{ command: 'true', late: 'soon' }, 'late'],
   [{ command: 'true', channel: 'x' }, 'channel'],
-])('refuses %j, and names %s', async (body, field) => {
+])('rejects %j and names the field %s', async (body, field) => {
   expect(await bed.request('POST', '/v1/alerts/ops', body)).toMatchObject({
     status: 400,
     body: { error: { code: 'INVALID', field } },

@@ -71,7 +71,7 @@ export class ApiBed {
     }
   }
 
-  /** Sends raw bytes, and resolves with all that came back when the server has closed, or after `waitMs`. */
+  /** Sends raw bytes. Resolves with the response when the server closes the connection, or after `waitMs`. */
   raw(bytes: string, waitMs = 60_000): Promise<string> {
     const { hostname, port } = new URL(this.url)
     return new Promise(resolve => {

@@ -14,8 +14,8 @@ beforeAll(async () => {
 })
 afterAll(() => bed.close())
 
-describe('the client', () => {
-  test('makes every call of the API', async () => {
+describe('HttpClient', () => {
+  test('supports every API call', async () => {
     expect(await client.scheduleEach([{ id: 'a', name: 'double', payload: 4, every: '1h' }])).toEqual([
       { id: 'a', name: 'double', status: 'created', copies: 1 },
     ])
@@ -40,7 +40,7 @@ describe('the client', () => {
     expect(await client.endWithin('h', 0)).toBeNull()
   })
 
-  test('watches events until its signal, and goes on at the next node', async () => {
+  test('watches events until aborted and fails over to the next node', async () => {
     const other = await ApiBed.open()
     // The test gives both nodes one token, as those of a mesh may have.
     const nodes = [`${other.url}`, bed.url]
@@ -78,7 +78,7 @@ describe('the client', () => {
     await expect(client.watch({ types: ['no'] as never }).next()).rejects.toMatchObject({ code: 'INVALID' })
   })
 
-  test('sends a large bulk in parts, and lists it page by page', async () => {
+  test('sends a large batch in chunks and lists it page by page', async () => {
     const pad = 'x'.repeat(400)
     const tasks = Array.from({ length: 12_000 }, (_, i) => ({
       id: `bulk-${i}`,
@@ -96,7 +96,7 @@ describe('the client', () => {
   })
 
   test.each([['a-token-of\nours-alone'], ['of ours alone'], ['ours-\u00e9'], ['ours-\u{1f600}'], ['']])(
-    'refuses a token that no header can carry, and does not show it: %j',
+    'rejects a token that is invalid in a header, without revealing it: %j',
     token => {
       const refused = (): unknown => new HttpClient({ url: bed.url, token, timeoutMs: 5000 })
       expect(refused).toThrow(/The token is malformed/)
@@ -104,7 +104,7 @@ describe('the client', () => {
     },
   )
 
-  test('refuses the ids that would turn a path into another', async () => {
+  test('rejects the ids . and .., which would change the request path', async () => {
     for (const id of ['.', '..']) {
       await expect(client.task(id)).rejects.toMatchObject({ code: 'INVALID', field: 'id' })
       await expect(client.cancel(id)).rejects.toMatchObject({ code: 'INVALID', field: 'id' })
@@ -115,14 +115,14 @@ describe('the client', () => {
     await expect(client.task('')).resolves.toBeNull()
   })
 
-  test('refuses a payload that is nested too deep to be written', async () => {
+  test('rejects a payload that is too deeply nested to serialize', async () => {
     const payload: unknown = JSON.parse('['.repeat(100_000) + ']'.repeat(100_000))
     await expect(client.scheduleEach([{ name: 'double', payload }])).rejects.toMatchObject({
       code: 'INVALID',
     })
   })
 
-  test('names a refused task by its place in the whole', async () => {
+  test('reports a rejected task by its index in the whole batch', async () => {
     const good = { name: 'double', payload: 'x'.repeat(1000), every: '1h' }
     const tasks = [
       ...Array.from({ length: 3000 }, (_, i) => ({ ...good, id: `g${i}` })),
@@ -131,13 +131,13 @@ describe('the client', () => {
     await expect(client.scheduleEach(tasks)).rejects.toMatchObject({ code: 'INVALID', field: '[3000].every' })
   })
 
-  test('says that the token is wrong', async () => {
+  test('reports a wrong token as UNAUTHORIZED', async () => {
     const other = new HttpClient({ url: bed.url, token: 'wrong', timeoutMs: 5000 })
     await expect(other.status()).rejects.toMatchObject({ code: 'UNAUTHORIZED' })
   })
 })
 
-describe('another server, or none', () => {
+describe('HttpClient reports a clear error for', () => {
   const servers: Array<{ close(): unknown; closeAllConnections?(): void }> = []
   afterEach(() => {
     for (const server of servers.splice(0)) {
@@ -153,7 +153,7 @@ describe('another server, or none', () => {
     return new HttpClient({ url: `http://127.0.0.1:${port}`, token: 'secret-token-of-ours', timeoutMs })
   }
 
-  test('none', async () => {
+  test('a closed port', async () => {
     const server = createTcp().listen(0, '127.0.0.1')
     await new Promise(resolve => server.once('listening', resolve))
     const { port } = server.address() as { port: number }
@@ -165,12 +165,12 @@ describe('another server, or none', () => {
     })
   })
 
-  test('a web server', async () => {
+  test('an unrelated web server', async () => {
     const web = await at((_, response) => response.end('<h1>hello</h1>'))
     await expect(web.status()).rejects.toThrow(/is not a Carillon node \(HTTP 200\)/)
   })
 
-  test('a server that redirects does not get the token', async () => {
+  test('a redirect, which it does not follow', async () => {
     let followed = false
     const other = await at((request, response) => {
       if (request.url === '/elsewhere') followed = true
@@ -180,12 +180,12 @@ describe('another server, or none', () => {
     expect(followed).toBe(false)
   })
 
-  test('a server that never answers', async () => {
+  test('a server that never responds', async () => {
     const silent = await at(() => undefined, 300)
     await expect(silent.status()).rejects.toThrow(/no response within 300 ms/)
   })
 
-  test('a server of another protocol', async () => {
+  test('a non-HTTP server', async () => {
     const server = createTcp(socket => void socket.end('SSH-2.0-OpenSSH_9\r\n')).listen(0, '127.0.0.1')
     servers.push(server)
     await new Promise(resolve => server.once('listening', resolve))

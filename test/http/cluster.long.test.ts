@@ -11,7 +11,7 @@ interface Told {
   readonly code?: string
 }
 
-/** A worker that makes a node at each port that it is sent, and reports the result. */
+/** A cluster worker that starts a node on each port it receives and reports the result. */
 const WORKER = `import { createNode } from ${JSON.stringify(import.meta.resolve('../../src/index.ts'))}
 process.on('message', http => createNode({ http }).then(
   node => process.send(node.http),
@@ -19,7 +19,7 @@ process.on('message', http => createNode({ http }).then(
 ))
 process.send({})`
 
-test('the processes of a cluster share no port', async () => {
+test('node:cluster workers do not share an API port', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-cluster-'))
   const exec = join(folder, 'worker.mjs')
   writeFileSync(exec, WORKER)

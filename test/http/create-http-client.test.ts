@@ -31,7 +31,7 @@ afterEach(() => {
 
 type Fault = 'none' | 'lost answer' | 'away' | 'refused' | 'not now'
 
-/** A way to the node that fails as it is told, request by request. */
+/** A proxy to the node that applies the given faults, one per request. */
 async function proxy(...faults: Fault[]): Promise<{ url: string; paths: string[] }> {
   const paths: string[] = []
   const server = createServer((request, response) => {
@@ -58,7 +58,7 @@ const clientOf = (url: string | string[], more: object = {}) =>
   createHttpClient<Handlers>({ url, token: bed.token, ...more })
 
 describe('createHttpClient', () => {
-  test('has the calls of a node, with their types', async () => {
+  test('offers the same typed methods as a node', async () => {
     const client = clientOf(bed.url)
     await client.ready()
     const task = await client.schedule({ name: 'double', payload: 21 })
@@ -79,7 +79,7 @@ describe('createHttpClient', () => {
     expect(await client.cancel('two')).toBe(true)
   })
 
-  test('fails as a node does', async () => {
+  test('throws the same errors as a node', async () => {
     const client = clientOf(bed.url)
     const failed = await client.schedule({ name: 'fail', retry: false })
     await expect(failed.result()).rejects.toMatchObject({
@@ -103,7 +103,7 @@ describe('createHttpClient', () => {
     await expect(client.trigger('nobody')).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })
 
-  test('gives the end of a task by its id alone, as a node does, also once it is over', async () => {
+  test('returns a result by task id, even after the task has finished', async () => {
     const client = clientOf(bed.url)
     const { id } = await client.schedule({ name: 'double', payload: 4, after: '20ms' })
     const failed = await client.schedule({ name: 'fail', retry: false })
@@ -125,7 +125,7 @@ describe('createHttpClient', () => {
     }
   })
 
-  test('sends messages, and refuses what JSON would drop or change before it is sent', async () => {
+  test('sends messages and rejects values that JSON would alter', async () => {
     const client = clientOf(bed.url)
     const asked = await client.schedule({ name: 'approve' })
     await expect(client.send(asked.id, 'approved#2')).rejects.toMatchObject({
@@ -139,7 +139,7 @@ describe('createHttpClient', () => {
     expect(await asked.result()).toEqual({ by: 'ann' })
   })
 
-  test('repeats what got no answer, and it is done once', async () => {
+  test('retries unanswered requests idempotently', async () => {
     const { url, paths } = await proxy('lost answer', 'refused', 'not now', 'none', 'lost answer')
     const client = clientOf(url)
     const { created } = (await bed.node.status()).counters
@@ -149,19 +149,19 @@ describe('createHttpClient', () => {
     expect(paths.filter(path => path === 'POST /v1/tasks')).toHaveLength(4)
   })
 
-  test('knows a change that its caller makes again, as nobody had said what became of it', async () => {
+  test('deduplicates a call that the caller repeats after an unknown outcome', async () => {
     const { url } = await proxy('lost answer')
     const client = clientOf(url, { repeatMs: 0 })
     const { id } = await bed.node.schedule({ id: 'again', name: 'hold', every: '1d' })
     await expect(client.trigger(id)).rejects.toMatchObject({ code: 'UNREACHABLE' })
     const run = await client.trigger(id)
     expect((await client.runs(id)).map(each => each.id)).toEqual([run])
-    // It is known now, so the next one is another.
+    // The outcome is known now, so the next call is a new request.
     expect(await client.trigger(id)).not.toBe(run)
     bed.release()
   })
 
-  test('goes to another node when one is away, and stays there', async () => {
+  test('fails over to another node and keeps using it', async () => {
     const away = await proxy('away')
     const other = await proxy()
     const client = clientOf([away.url, other.url])
@@ -173,7 +173,7 @@ describe('createHttpClient', () => {
     ])
   })
 
-  test('says what it tried when nobody answers in time, and ends with its signal', async () => {
+  test('names the unreachable URL on timeout and honours its abort signal', async () => {
     const { url } = await proxy(...Array.from({ length: 1000 }, () => 'away' as const))
     await expect(clientOf(url, { repeatMs: 300 }).status()).rejects.toMatchObject({
       code: 'UNREACHABLE',
@@ -184,7 +184,7 @@ describe('createHttpClient', () => {
     })
   })
 
-  test('repeats no refusal, and nothing that could count twice', async () => {
+  test('does not retry rejected or non-idempotent calls', async () => {
     const { url, paths } = await proxy('none', 'away')
     const client = clientOf(url)
     await expect(client.trigger('nobody')).rejects.toMatchObject({ code: 'NOT_FOUND' })
@@ -198,13 +198,13 @@ describe('createHttpClient', () => {
     [{ url: 'http://me:secret@host' }, 'url'],
     [{ token: undefined }, 'token'],
     [{ repeatMs: 90_000 }, 'repeatMs'],
-  ])('refuses %j', (wrong, field) => {
+  ])('rejects %j', (wrong, field) => {
     const make = () => createHttpClient({ url: 'http://x', token: 'a-token', ...wrong } as never)
     expect(make).toThrow(expect.objectContaining({ code: 'INVALID', field }) as Error)
   })
 })
 
-test('it needs nothing of Node', () => {
+test('the HTTP client uses no Node.js APIs', () => {
   const waiting = ['src/http/index.ts']
   const seen = new Set(waiting)
   for (let path = waiting.shift(); path !== undefined; path = waiting.shift()) {

@@ -1,4 +1,4 @@
-/** Requests drawn from a description of an API: mostly as it says, now and then beside it. */
+/** Generates random requests from an OpenAPI description. Most conform to it, and some do not. */
 
 import fc from 'fast-check'
 
@@ -65,7 +65,7 @@ export function resolved(api: Description, schema: JsonSchema): JsonSchema {
   }
 }
 
-/** `known`: texts that mean something to the server, by the name of what takes them. */
+/** `known` maps a parameter or field name to values that exist on the server. */
 export function requestsOf(
   api: Description,
   known: Readonly<Record<string, readonly string[]>>,
@@ -117,7 +117,7 @@ export function requestsOf(
           requiredKeys: [...required],
         })
         .chain(whole =>
-          // Few fields at a time: of all together some always exclude each other.
+          // Use only a few fields at a time, because some fields are mutually exclusive.
           fc
             .subarray(Object.keys(whole), { maxLength: Math.min(Object.keys(whole).length, 4) })
             .map(keys =>

@@ -14,7 +14,7 @@ afterEach(() => bed.close())
 
 const ids = Array.from({ length: 120 }, (_, i) => `t${i}`)
 
-test('many tasks are held, let go on, run and cancelled by one request each', async () => {
+test('a single request pauses, resumes, triggers or cancels many tasks', async () => {
   const each = async (call: string) => (await bed.request('POST', `/v1/each/${call}`, ids)).body
   const paused = async () => (await bed.node.task('t119'))?.state === 'paused'
   expect(await each('pause')).toEqual({ done: 120, refused: [] })
@@ -27,7 +27,7 @@ test('many tasks are held, let go on, run and cancelled by one request each', as
   expect(await bed.node.task('t0')).toBeNull()
 })
 
-test('who can not be changed is told, and keeps the others from nothing', async () => {
+test('a bulk request reports rejected ids and still applies the others', async () => {
   const { body } = await bed.request('POST', '/v1/each/pause', ['t1', 'nobody', 'not an id', 't2'])
   expect(body).toMatchObject({
     done: 2,
@@ -39,7 +39,7 @@ test('who can not be changed is told, and keeps the others from nothing', async 
   expect((await bed.node.task('t2'))?.state).toBe('paused')
 })
 
-test('what is no list of ids is refused as a whole', async () => {
+test('a bulk request without a valid id list changes nothing', async () => {
   for (const body of [[], {}, [1], Array.from({ length: IDS_MAX + 1 }, () => 't1')])
     expect((await bed.request('POST', '/v1/each/cancel', body)).status).toBe(400)
   expect(await bed.node.task('t1')).not.toBeNull()

@@ -17,7 +17,7 @@ async function read(parts: readonly Uint8Array[]): Promise<unknown[]> {
   return events
 }
 
-test('reads each event, wherever the stream is cut, with any line ends and comments between them', async () => {
+test('events are parsed across any chunk boundaries, line endings and comments', async () => {
   const values = fc.array(fc.jsonValue(), { maxLength: 5 })
   const ends = fc.constantFrom('\n', '\r\n', '\r')
   await fc.assert(
@@ -32,12 +32,12 @@ test('reads each event, wherever the stream is cut, with any line ends and comme
   )
 })
 
-test('a stream that is silent for too long is as good as cut', async () => {
+test('a silent stream times out with UNREACHABLE', async () => {
   const silent = eventsOf(new ReadableStream(), 1)
   await expect(silent.next()).rejects.toMatchObject({ code: 'UNREACHABLE' })
 })
 
-test('refuses what is no event', async () => {
+test('malformed and oversized events are rejected', async () => {
   await expect(read([Buffer.from('data: {"a"\n\n')])).rejects.toMatchObject({ code: 'UNREACHABLE' })
   await expect(read([Buffer.alloc(2_000_000, 65)])).rejects.toMatchObject({ code: 'UNREACHABLE' })
 })

@@ -17,7 +17,7 @@ interface Told {
   readonly [field: string]: unknown
 }
 
-/** A client that has begun to watch. */
+/** Opens an event stream and collects its events. */
 async function watching(query = ''): Promise<{ events: Told[]; end: () => void; ended: Promise<void> }> {
   const aborts = new AbortController()
   const response = await fetch(`${bed.url}/v1/events${query}`, {
@@ -44,7 +44,7 @@ async function until(predicate: () => boolean): Promise<void> {
   expect(predicate()).toBe(true)
 }
 
-test('tells many clients of what happens, each of what it asked for', async () => {
+test('each client receives the events that match its filter', async () => {
   const all = await watching()
   const ends = await watching('?types=run,failing&name=double')
   const others = await Promise.all(Array.from({ length: 20 }, () => watching('?types=run')))
@@ -61,7 +61,7 @@ test('tells many clients of what happens, each of what it asked for', async () =
   }
 })
 
-test('refuses what can not be watched, and who has no token', async () => {
+test('the event stream rejects invalid filters and a missing token', async () => {
   for (const [query, field] of [
     ['types=runs', 'types'],
     ['name=a%20b', 'name'],
@@ -73,7 +73,7 @@ test('refuses what can not be watched, and who has no token', async () => {
   expect((await fetch(`${bed.url}/v1/events`)).status).toBe(401)
 })
 
-test('a client that reads nothing gets no more than its socket holds, and the others get all', async () => {
+test('a client that does not read does not block other clients', async () => {
   const { hostname, port } = new URL(bed.url)
   const deaf = connect(Number(port), hostname)
   deaf.write(`GET /v1/events HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${bed.token}\r\n\r\n`)
@@ -93,7 +93,7 @@ test('a client that reads nothing gets no more than its socket holds, and the ot
   }
   const told = () =>
     other.events.reduce((sum, { type, count }) => sum + (type === 'gap' ? (count as number) : 1), 0)
-  // Else the last one may fall into a gap.
+  // Wait first, or the last event could be dropped.
   await until(() => told() >= 9000)
   await bed.node.schedule({ name: 'double', id: 'last', after: '1h' })
   await until(() => other.events.some(({ task }) => task === 'last'))
@@ -102,7 +102,7 @@ test('a client that reads nothing gets no more than its socket holds, and the ot
   other.end()
 })
 
-test('ends when the node closes', async () => {
+test('the event stream ends when the node closes', async () => {
   const own = await ApiBed.open()
   const { body } = await fetch(`${own.url}/v1/events`, { headers: { authorization: `Bearer ${own.token}` } })
   const began = Date.now()

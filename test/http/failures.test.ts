@@ -37,7 +37,7 @@ afterEach(() => bed.close())
 const failures = async (query = ''): Promise<Failures> =>
   (await bed.request('GET', `/v1/failures${query}`)).body as unknown as Failures
 
-test('what failed for good is told by its errors, not by its tasks', async () => {
+test('permanent failures are grouped by error', async () => {
   const { failures: found, isWhole } = await failures()
   expect(isWhole).toBe(true)
   expect(found).toMatchObject([
@@ -54,7 +54,7 @@ test('what failed for good is told by its errors, not by its tasks', async () =>
   expect((await failures('?name=nobody')).failures).toEqual([])
 })
 
-test('tasks of one error are driven again, and the others stay', async () => {
+test('retrying one error group leaves the other groups unchanged', async () => {
   isMended = true
   const [first, second] = (await failures()).failures
   const { body } = await bed.request('POST', `/v1/failures/retry?failure=${first?.id}`)
@@ -63,7 +63,7 @@ test('tasks of one error are driven again, and the others stay', async () => {
   expect((await bed.request('POST', '/v1/failures/retry')).body.retried).toBe(1)
 })
 
-test('a recurring task has its failures among them, and only its latest one is driven again', async () => {
+test('all failures of a recurring task are counted, but only the latest is retried', async () => {
   await bed.node.schedule({ id: 'report', name: 'parse', payload: '{', every: '100ms', max: 3, retry: false })
   await bed.node.schedule({ id: 'hourly', name: 'parse', payload: '{', every: '1h', retry: false })
   for (const _ of [1, 2]) await bed.node.trigger('hourly')
@@ -87,7 +87,7 @@ test('a recurring task has its failures among them, and only its latest one is d
   expect((await failures(`?name=parse&since=${new Date(Date.now() + 1).toISOString()}`)).failures).toEqual([])
 })
 
-test('several tasks are run with changes of their payloads', async () => {
+test('a bulk retry can merge changes into the payloads', async () => {
   const tasks = ['ann', 'bob'].map(to => ({ id: to, name: 'parse', payload: { to, region: 'us', old: 1 } }))
   await bed.node.schedule(tasks.map(task => ({ ...task, retry: false })) as never)
   await expect.poll(async () => (await bed.node.task('bob'))?.state).toBe('dead')
@@ -101,7 +101,7 @@ test('several tasks are run with changes of their payloads', async () => {
   expect(both.body.error?.code).toBe('INVALID')
 })
 
-test('one task is run with another payload', async () => {
+test('a task can be retried with a new payload', async () => {
   const { status, body } = await bed.request('POST', '/v1/tasks/s3/retry', { payload: 'good' })
   expect([status, body.id], JSON.stringify(body)).toEqual([200, 's3'])
   const path = `/v1/tasks/${encodeURIComponent(String(body.run))}/result?wait=10s`
@@ -117,7 +117,7 @@ test('one task is run with another payload', async () => {
   expect((await bed.request('POST', '/v1/tasks/s5/retry', {})).status).toBe(200)
 })
 
-test('with another payload a run goes on behind the steps that it has done, each time', async () => {
+test('each retry with a new payload reuses the completed steps', async () => {
   const charged: string[] = []
   bed.node.handle('pay', async run => {
     await run.waitFor('approved')

@@ -1,4 +1,4 @@
-/** Pages of a mesh: one that a node has served asks for the addresses of the others, and goes on with them when its node is gone. */
+/** Tests that a dashboard discovers the other nodes of the mesh and can fail over to them. */
 
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
@@ -41,8 +41,8 @@ const PREFLIGHT = {
   'access-control-request-headers': 'authorization,content-type',
 }
 
-describe('the page of a node', () => {
-  test('learns of the others, and may call them, also when its node is gone', async () => {
+describe("a node's dashboard", () => {
+  test('discovers the other nodes and can call them after its node stops', async () => {
     const first = await start([])
     const second = await start([first.address as string])
     const { url, token } = first.http!
@@ -71,7 +71,7 @@ describe('the page of a node', () => {
     expect(asked.headers.get('access-control-allow-origin')).toBe(url)
     expect(asked.headers.get('access-control-allow-headers')).toContain('authorization')
     expect(asked.headers.get('access-control-allow-methods')).toContain('DELETE')
-    // By a key, and by the token of the node that is gone.
+    // Try both an access key and the stopped node's token.
     for (const text of [key, token]) {
       const headers = { origin: url, authorization: `Bearer ${text}` }
       const answer = await call(other.url, '/v1/tasks', headers)
@@ -80,12 +80,12 @@ describe('the page of a node', () => {
       expect([events.status, events.headers.get('access-control-allow-origin')]).toEqual([200, url])
       await events.body?.cancel()
     }
-    // The page has to read why it is refused.
+    // Error responses need CORS headers too, so that the dashboard can read the reason.
     const refused = await call(other.url, '/v1/tasks', { origin: url })
     expect([refused.status, refused.headers.get('access-control-allow-origin')]).toEqual([401, url])
   })
 
-  test('may call them after its node has left the mesh, whose token opens nothing any more', async () => {
+  test("can call other nodes after its node leaves, but not with that node's token", async () => {
     const first = await start([])
     const second = await start([first.address as string])
     const [{ url: other }, { url, token }] = [first.http!, second.http!]
@@ -102,7 +102,7 @@ describe('the page of a node', () => {
     expect(await membersOf(other, first.http!.token)).toHaveLength(1)
   })
 
-  test('is the only one that may call them', async () => {
+  test('is the only origin that CORS allows', async () => {
     const { http } = await start([], { listen: '127.0.0.1:0', url: 'https://a.example.com:443' })
     const { url, token } = http!
     expect((await membersOf(url, token)).map(({ urls }) => urls)).toEqual([['https://a.example.com']])
@@ -136,21 +136,21 @@ describe('the token of a node', () => {
     (await call(url ?? '', '/v1/tasks', { authorization: `Bearer ${token}` })).status === 200
   const withToken = (token: string, more = {}) => ({ listen: '127.0.0.1:0', token, ...more })
 
-  test('opens the others until it is replaced', async () => {
+  test('is accepted by other nodes until it is replaced', async () => {
     const first = await start([])
     const place = { dataDir: join(all.directory, 'second') }
     const second = await start([first.address as string], withToken(old), place)
     const url = first.http?.url
     await eventually(() => opens(url, old), 'it opens the first')
     await second.close({ graceMs: 0 })
-    // Dead is not gone: its page goes on here.
+    // A stopped node is still a member, so its dashboard keeps working here.
     expect(await opens(url, old)).toBe(true)
     await start([first.address as string], withToken(fresh), place)
     await eventually(() => opens(url, fresh), 'the new one opens the first')
     expect(await opens(url, old)).toBe(false)
   })
 
-  test('opens its own node only, if that says so, which takes no other', async () => {
+  test("can be restricted to its own node, which then accepts no other node's token", async () => {
     const first = await start([], withToken(old))
     const second = await start([first.address as string], withToken(own, { ownTokenOnly: true }))
     const third = await start([first.address as string], withToken(fresh))
@@ -162,7 +162,7 @@ describe('the token of a node', () => {
   })
 })
 
-test('an address that no page can call is refused before anything starts', async () => {
+test('an invalid http.url is rejected before startup', async () => {
   for (const url of [
     'a.example.com',
     'ftp://a.example.com',
@@ -174,7 +174,7 @@ test('an address that no page can call is refused before anything starts', async
     )
 })
 
-test('a node that listens everywhere is called by the addresses of its machine, the loopback last', () => {
+test("a node on 0.0.0.0 advertises its machine's addresses, loopback last", () => {
   const urls = apiUrls('http://127.0.0.1:7410', '0.0.0.0')
   expect(urls.at(-1)).toBe('http://127.0.0.1:7410')
   expect(new Set(urls).size).toBe(urls.length)

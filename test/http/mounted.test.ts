@@ -1,4 +1,4 @@
-/** node.page() within a server of the app: who gets in, and the forms in which frameworks hand requests over. */
+/** Tests node.page() mounted in an application's server: authorization, and the ways frameworks pass requests. */
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type RequestListener } from 'node:http'
@@ -78,7 +78,7 @@ const FORMS: Readonly<Record<string, () => Promise<Ask>>> = {
 describe.each(Object.entries(FORMS))('%s', (name, open) => {
   const id = name.replaceAll(/\W/g, '')
 
-  test('lets each user do what the role allows, and tells who has changed something', async () => {
+  test('enforces user roles and reports who made each change', async () => {
     const ask = await open()
     const changed: string[] = []
     const listener = ({ by }: { by: string }): number => changed.push(by)
@@ -96,7 +96,7 @@ describe.each(Object.entries(FORMS))('%s', (name, open) => {
     expect(changed).toEqual(['ann', 'ann'])
   })
 
-  test('sends events as they come', async () => {
+  test('streams events without buffering', async () => {
     const { body } = await (await open())('/v1/events?types=scheduled', as('bob'))
     const reader = (body as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
     expect((await reader.read()).value).toContain('watching')
@@ -107,7 +107,7 @@ describe.each(Object.entries(FORMS))('%s', (name, open) => {
   })
 })
 
-test('the login does not count for a page of another origin', async () => {
+test("the application's login is ignored for cross-origin requests", async () => {
   const ask = await serve(node.page({ path: '/jobs', authorize: byCookie }))
   const own = new URL(ask.url).origin
   for (const headers of [
@@ -126,14 +126,14 @@ test('the login does not count for a page of another origin', async () => {
   expect((await ask('/v1/tasks', scheduling('ann', 'own', proxied))).status).toBe(200)
 })
 
-test('without a login and a token nobody gets in', async () => {
+test('all requests are rejected if neither a login nor a token is configured', async () => {
   vi.stubEnv('CARILLON_TOKEN', '')
   const ask = await serve(node.page({ path: '/jobs' }))
   for (const authorization of ['', 'Bearer ', 'Bearer undefined'])
     expect((await ask('/v1/status', { headers: { authorization } })).status).toBe(401)
 })
 
-test('the token and access keys let in, but beside a login only if a token is given', async () => {
+test('tokens and access keys are accepted, but alongside a login only if a token is configured explicitly', async () => {
   vi.stubEnv('CARILLON_TOKEN', TOKEN)
   const { url } = await serve(node.page({ path: '/jobs' }))
   expect((await createHttpClient({ url, token: TOKEN }).status()).takesWork).toBe(true)
@@ -154,7 +154,7 @@ test('the token and access keys let in, but beside a login only if a token is gi
   }
 })
 
-test('a login that fails, or says no role, lets nobody in, and only the log says why', async () => {
+test('an authorize callback that throws or returns an invalid role gives 500, with details only in the log', async () => {
   const throws = (): never => {
     throw new Error('the secret of the database')
   }
@@ -179,15 +179,15 @@ test.each([
   { token: 'short' },
   { path: 'jobs' },
   { role: 'admin' },
-])('%o is refused', options => {
+])('%o is rejected', options => {
   expect(() => node.page(options as never)).toThrow(expect.objectContaining({ code: 'INVALID' }))
 })
 
-test('a path that was left out is named', async () => {
+test('a missing path option is explained in the response', async () => {
   expect(await (await (await serve(node.page()))('')).text()).toContain('node.dashboard({ path')
 })
 
-test('a node that closes ends its streams, so that the server of the app can close', async () => {
+test("closing the node ends the dashboard's event streams", async () => {
   const own = await createNode()
   const ask = await serve(own.page({ path: '/jobs', authorize: byCookie }))
   const events = await ask('/v1/events', as('bob'))
@@ -196,7 +196,7 @@ test('a node that closes ends its streams, so that the server of the app can clo
   expect((await ask('/v1/status', as('bob'))).status).toBe(503)
 })
 
-test('closePages() lets the server of the app close while a page is open, and the node goes on', async () => {
+test("closePages() lets the application's server close while the node keeps running", async () => {
   await using own = await createNode({ handlers: { two: () => 2 } })
   const server = createServer(own.page({ authorize: () => 'viewer' })).listen(0, '127.0.0.1')
   await once(server, 'listening')

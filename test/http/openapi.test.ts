@@ -22,7 +22,7 @@ test('a public validator accepts the description', async () => {
   expect(valid).toBe(true)
 })
 
-test('the description has the routes, and nothing else', () => {
+test('the OpenAPI description lists exactly the routes', () => {
   const described = Object.entries(api.paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, { operationId, parameters = [], requestBody }]) => ({
       route: `${method.toUpperCase()} ${path} ${operationId}`,
@@ -52,7 +52,7 @@ const LOCAL: Readonly<Record<string, string>> = {
   closePages: 'deprecated name of closeDashboard',
 }
 
-test('all that a node can do has a route, or a reason why not', () => {
+test('every node method has a route or a documented exemption', () => {
   const calls = new Set(ROUTES.map(({ call }) => call))
   const methods: string[] = []
   for (
@@ -80,9 +80,9 @@ test('all that a node can do has a route, or a reason why not', () => {
   expect(missing).toEqual([])
 })
 
-test('any request that the description allows is answered as it says', async () => {
+test('responses to generated requests match the OpenAPI description', async () => {
   const ids = ['known', 'known@1700000000000']
-  // A stream of events has no end, and alerts would be sent to addresses that were drawn.
+  // Exclude the endless event stream, and alerts, which would be sent to random addresses.
   const isDrawn = ([path]: [string, unknown]): boolean => !/^\/v1\/(?:events|alerts)/.test(path)
   const paths = Object.fromEntries(Object.entries(api.paths).filter(isDrawn))
   const requests = requestsOf(
@@ -116,13 +116,13 @@ test('any request that the description allows is answered as it says', async () 
   }
   await fc.assert(
     fc.asyncProperty(fc.array(requests, { minLength: 1, maxLength: 8 }), async many => {
-      // Some of them cancel it.
+      // Recreate the task, because some requests cancel it.
       await bed.node.schedule({ id: 'known', name: 'double', every: '1h' })
       await Promise.all(many.map(check))
     }),
     { numRuns: 300, seed: 9 },
   )
-  // Which of them are drawn well enough to be carried out changes with each new route.
+  // The set of routes that get a valid random request changes with each new route.
   expect(seen).toContain('schedule')
   expect(seen.size).toBeGreaterThan(ROUTES.length / 2)
   expect((await bed.request('GET', '/v1/status')).status).toBe(200)

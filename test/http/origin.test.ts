@@ -1,4 +1,7 @@
-/** Who made a recurring task: what a program schedules, it puts back at its next start, whatever was changed meanwhile. */
+/**
+ * Tests the recorded origin of a recurring task. The origin matters because an application overwrites manual changes to
+ * its tasks at its next start.
+ */
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { HttpNode } from '../../src/cli/http-node.ts'
@@ -13,7 +16,7 @@ afterEach(() => bed.close())
 const nightly = { id: 'nightly', name: 'report', cron: '0 3 * * *' }
 const origin = async (): Promise<unknown> => (await bed.node.task('nightly'))?.origin
 
-test('what is made over HTTP or by a command is no work of a program', async () => {
+test('tasks created over HTTP or by the CLI record that origin', async () => {
   await bed.request('POST', '/v1/tasks', nightly)
   expect(await origin()).toBe('http')
   await bed.node.cancel('nightly')
@@ -25,7 +28,7 @@ test('what is made over HTTP or by a command is no work of a program', async () 
   expect(await bed.node.task('of-a-crontab')).not.toHaveProperty('origin')
 })
 
-test('once a program schedules it, it is its own, whoever changes it then', async () => {
+test('a task that the application schedules stays application-owned after manual changes', async () => {
   await bed.request('POST', '/v1/tasks', nightly)
   expect(await bed.node.schedule(nightly)).toMatchObject({ status: 'replaced' })
   expect(await origin()).toBeUndefined()

@@ -20,7 +20,7 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
-test('the page is one small file that loads nothing', async () => {
+test('the dashboard is one small self-contained file', async () => {
   const html = readFileSync(file, 'utf8')
   expect(gzipSync(html).length).toBeLessThan(PACKED_BYTES_MAX)
   expect(html.match(/<script/g)).toHaveLength(1)
@@ -29,7 +29,7 @@ test('the page is one small file that loads nothing', async () => {
   expect(/<style>.*<\/style>/s.exec(html)?.[0]).not.toContain('url(')
 })
 
-test('a browser gets it packed, once, and may run nothing else in it', async () => {
+test('the dashboard is served gzipped, cacheable and with a strict CSP', async () => {
   const { status, headers, body } = await pageAnswer(new Headers({ 'accept-encoding': 'gzip, br' }), [], {
     file,
   })
@@ -44,7 +44,7 @@ test('a browser gets it packed, once, and may run nothing else in it', async () 
   expect(again).toMatchObject({ status: 304, body: null })
 })
 
-test('may call the nodes of the mesh, and nobody else', async () => {
+test('the CSP allows connections only to mesh nodes', async () => {
   const request = (etag = '') => new Headers({ 'if-none-match': etag })
   const alone = await pageAnswer(request(), [], { file })
   const members = [
@@ -57,18 +57,18 @@ test('may call the nodes of the mesh, and nobody else', async () => {
     /connect-src 'self' http:\/\/10\.0\.0\.1:7410 https:\/\/b\.example\.com$/,
   )
   expect((await pageAnswer(request(headers.etag), members, { file })).status).toBe(304)
-  // So the page knows that it may call others now.
+  // The dashboard uses this header to detect that its list of allowed nodes has changed.
   expect(headers['server-timing']).toBe(`page;desc=${headers.etag}`)
   expect(headers['server-timing']).not.toBe(alone.headers['server-timing'])
 })
 
-test('one that was not built is told, with what to do', async () => {
+test('a missing dashboard build returns 503 with a remedy', async () => {
   const { status, body } = await pageAnswer(new Headers(), [], { file: new URL('none.html', file) })
   expect(status).toBe(503)
   expect(new TextDecoder().decode(body as Uint8Array)).toContain('npm run build')
 })
 
-test('the page needs no token, and opens nothing else without one', async () => {
+test('the dashboard loads without a token, but the API still requires one', async () => {
   const bed = await ApiBed.open()
   try {
     const page = await fetch(`${bed.url}/`)

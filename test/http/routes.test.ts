@@ -10,7 +10,7 @@ beforeAll(async () => {
 })
 afterAll(() => bed.close())
 
-/** The answer of a route, which has to be as its schema says. */
+/** Calls a route and checks the response against its schema. */
 async function answer(method: string, path: string, body?: unknown): Promise<Answer['body']> {
   const got = await bed.request(method, path, body)
   const plain = path.replace(/\?.*/, '')
@@ -35,7 +35,7 @@ describe('the routes of /v1', () => {
     expect(run).toMatchObject({ task: 'one', state: 'completed', result: 42 })
   })
 
-  test('schedule many, and say of each what became of it', async () => {
+  test("schedule a batch and report each task's status", async () => {
     const many = [
       { id: 'm1', name: 'double', payload: 1, every: '1h' },
       { id: 'm1', name: 'double', payload: 2, every: '1h' },
@@ -51,7 +51,7 @@ describe('the routes of /v1', () => {
     ])
   })
 
-  test('look at a task, at all that fit, and page by page', async () => {
+  test('get a task and list tasks with filters and pagination', async () => {
     const many = Array.from({ length: 5 }, (_, i) => ({
       id: `p${i}`,
       name: 'double',
@@ -92,7 +92,7 @@ describe('the routes of /v1', () => {
     expect(await answer('DELETE', '/v1/tasks/c')).toEqual({ id: 'c', cancelled: false })
   })
 
-  test('carry out once what comes again with its Idempotency-Key', async () => {
+  test('deduplicate requests by Idempotency-Key', async () => {
     const send = async (key: string, path = '/v1/tasks', body: unknown = { name: 'double', payload: 3 }) =>
       (await bed.request('POST', path, body, { 'idempotency-key': key })).body
     const first = await send('one')
@@ -105,7 +105,7 @@ describe('the routes of /v1', () => {
     expect(await send('x'.repeat(300))).toMatchObject({ error: { field: 'Idempotency-Key' } })
   })
 
-  test('list the runs of a task page by page, also when the last one is no longer kept', async () => {
+  test("paginate a task's runs, even if the cursor's run has expired", async () => {
     await answer('POST', '/v1/tasks', { id: 'r', name: 'hold', every: '1h' })
     const started: unknown[] = []
     for (let i = 0; i < 5; i++) started.unshift((await answer('POST', '/v1/tasks/r/trigger')).run)
@@ -124,7 +124,7 @@ describe('the routes of /v1', () => {
     bed.release()
   })
 
-  test("list past runs by a part of their task's id", async () => {
+  test('filter the run history by task id substring', async () => {
     for (const id of ['Mail.one', 'mail.two', 'other'])
       await answer('POST', '/v1/tasks', { id, name: 'double', payload: 1 })
     const ids = async (query: string) =>
@@ -135,7 +135,7 @@ describe('the routes of /v1', () => {
     expect((await bed.request('GET', '/v1/runs?task=')).body.error?.field).toBe('task')
   })
 
-  test('drive a failed run again', async () => {
+  test('retry a failed run', async () => {
     await answer('POST', '/v1/tasks', { id: 'f', name: 'fail', retry: false })
     const first = await answer('GET', '/v1/tasks/f/result?wait=5s')
     expect(first.run).toMatchObject({ state: 'failed', error: { name: 'Error', message: 'it failed' } })
@@ -143,7 +143,7 @@ describe('the routes of /v1', () => {
     expect(await answer('POST', '/v1/tasks/f/retry')).toEqual({ id: 'f', run: (first.run as RunView).id })
   })
 
-  test('give a run the message that its handler waits for, once', async () => {
+  test('deliver a message to a waiting run once', async () => {
     await answer('POST', '/v1/tasks', { id: 'a', name: 'approve' })
     const send = (body: unknown) =>
       bed.request('POST', '/v1/tasks/a/messages', body, { 'idempotency-key': 'ann' })
@@ -177,7 +177,7 @@ describe('the routes of /v1', () => {
     expect(await answer('GET', '/v1/tasks/t/logs')).toMatchObject({ logs: [{ line: 'hello world' }] })
   })
 
-  test('say that a run has not ended yet, and answer as soon as it has', async () => {
+  test('return 202 for an unfinished run and support long polling', async () => {
     await answer('POST', '/v1/tasks', { id: 'h', name: 'hold' })
     expect((await bed.request('GET', '/v1/tasks/h/result')).status).toBe(202)
     expect(await answer('GET', '/v1/tasks/h/result?wait=10ms')).toEqual({ run: null })
@@ -196,14 +196,14 @@ describe('the routes of /v1', () => {
     expect(every.instants).toEqual([0, 1, 2, 3, 4].map(i => from + i * 3_600_000))
   })
 
-  test('tell whether the node takes work, also without the token', async () => {
+  test('report readiness without a token', async () => {
     expect(await answer('GET', '/v1/ready')).toEqual({ ready: true, missing: null })
     const probe = await fetch(`${bed.url}/v1/ready`)
     expect([probe.status, await probe.json()]).toEqual([200, { ready: true }])
     expect((await fetch(`${bed.url}/v1/ready`, { method: 'POST' })).status).toBe(401)
   })
 
-  test('tell the status, with the handlers that are here', async () => {
+  test('return the status with the registered handlers', async () => {
     const status = await answer('GET', '/v1/status')
     expect(status).toMatchObject({
       durable: false,

@@ -12,21 +12,21 @@ beforeAll(async () => {
 })
 afterAll(() => bed.close())
 
-describe('refuses', () => {
+describe('request validation', () => {
   test.each([
     ['no token', undefined],
     ['a wrong token', 'Bearer nonsense'],
     ['a token of another length', 'Bearer x'],
     ['no token after the word', 'Bearer'],
     ['another scheme', 'Basic dXNlcjpwYXNz'],
-  ])('%s', async (_, authorization) => {
+  ])('rejects %s', async (_, authorization) => {
     const response = await fetch(`${bed.url}/v1/status`, { headers: authorization ? { authorization } : {} })
     expect(response.status).toBe(401)
     expect(response.headers.get('www-authenticate')).toBe('Bearer')
     expect(await response.json()).toMatchObject({ error: { code: 'UNAUTHORIZED' } })
   })
 
-  test('a body without its token is not read', async () => {
+  test('rejects an unauthenticated request without reading its body', async () => {
     const text = await bed.raw(
       `POST /v1/tasks HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 1000000000\r\n\r\n{`,
     )
@@ -37,7 +37,7 @@ describe('refuses', () => {
     ['text/plain', '"text/plain"'],
     ['application/jsonx', '"application/jsonx"'],
     ['application/x-www-form-urlencoded', '"application/x-www-form-urlencoded"'],
-  ])('a body of %s', async (type, shown) => {
+  ])('rejects the content type %s', async (type, shown) => {
     const { status, body } = await bed.request('POST', '/v1/tasks', '{"name":"double"}', {
       'content-type': type,
     })
@@ -45,14 +45,14 @@ describe('refuses', () => {
     expect(body.error?.message).toContain(shown)
   })
 
-  test('no content type', async () => {
+  test('rejects a missing content type', async () => {
     const text = await bed.raw(
       `POST /v1/tasks HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${bed.token}\r\nContent-Length: 2\r\n\r\n{}`,
     )
     expect(text).toMatch(/^HTTP\/1\.1 415 [\s\S]*The Content-Type header is missing/)
   })
 
-  test.each(['', '{', '{"name":}', 'nonsense', '\u0000', '[1,]'])('the body %j', async text => {
+  test.each(['', '{', '{"name":}', 'nonsense', '\u0000', '[1,]'])('rejects the body %j', async text => {
     const { status, body } = await bed.request('POST', '/v1/tasks', text)
     expect(status).toBe(400)
     expect(body.error).toMatchObject({ code: 'INVALID', field: 'the body' })
@@ -65,7 +65,7 @@ describe('refuses', () => {
     ['[{"name":"double"},{"name":"double","aftr":5}]', 'aftr is not a known option. Did you mean after?'],
     ['{"name":"double","at":{}}', 'at is {}'],
     ['{"name":"double","id":"a b"}', 'id is "a b"'],
-  ])('the task %s', async (text, message) => {
+  ])('rejects the task %s', async (text, message) => {
     const { status, body } = await bed.request('POST', '/v1/tasks', text)
     expect(status).toBe(400)
     expect(body.error?.code).toBe('INVALID')
@@ -91,19 +91,19 @@ describe('refuses', () => {
       '{"name":"double","data":1,"delay":5}',
       'data is not a known option: write payload: 1. delay is not a known option: write after: 5.',
     ],
-  ])('what would change in silence: %s', async (_, body, message) => {
+  ])('rejects input that parsing would silently alter: %s', async (_, body, message) => {
     const headers = { authorization: `Bearer ${bed.token}`, 'content-type': 'application/json' }
     const response = await fetch(`${bed.url}/v1/tasks`, { method: 'POST', headers, body: body as string })
     expect(response.status).toBe(400)
     expect(((await response.json()) as { error: { message: string } }).error.message).toContain(message)
   })
 
-  test('a body with a byte order mark is taken', async () => {
+  test('accepts a body with a byte order mark', async () => {
     const { status } = await bed.request('POST', '/v1/tasks', '\ufeff{"name":"double","after":"1h"}\r\n')
     expect(status).toBe(200)
   })
 
-  test('options where none are taken', async () => {
+  test('rejects options on a route that has none', async () => {
     await bed.request('POST', '/v1/tasks', { id: 'plain', name: 'double', after: '1h' })
     const { status, body } = await bed.request('POST', '/v1/tasks/plain/trigger', { payload: 5 })
     expect([status, body.error?.message]).toEqual([
@@ -114,7 +114,7 @@ describe('refuses', () => {
     expect((await bed.request('POST', '/v1/tasks/plain/trigger')).status).toBe(200)
   })
 
-  test('if one task of many is invalid, none is scheduled', async () => {
+  test('schedules no task if one task of a batch is invalid', async () => {
     const many = [
       { id: 'never', name: 'double', every: '1h' },
       { name: 'double', every: '1ms' },
@@ -124,7 +124,7 @@ describe('refuses', () => {
     expect((await bed.request('GET', '/v1/tasks/never')).status).toBe(404)
   })
 
-  test('a body that is too long, whether it says so or not', async () => {
+  test('rejects an oversized body with or without Content-Length', async () => {
     const text = JSON.stringify({ name: 'double', payload: 'x'.repeat(9 * 1024 * 1024) })
     expect((await bed.request('POST', '/v1/tasks', text)).status).toBe(413)
     const chunk = `20000\r\n${'x'.repeat(0x20000)}\r\n`
@@ -134,7 +134,7 @@ describe('refuses', () => {
     expect(chunked).toMatch(/^HTTP\/1\.1 413 /)
   })
 
-  test('a payload that is too long, with its field', async () => {
+  test('rejects an oversized payload and names the field', async () => {
     const { status, body } = await bed.request('POST', '/v1/tasks', {
       name: 'double',
       payload: 'x'.repeat(300_000),
@@ -161,7 +161,7 @@ describe('refuses', () => {
     expect([status, body.error?.code, body.error?.field]).toEqual([400, 'INVALID', field])
   })
 
-  test('unknown paths, and methods that a path does not allow', async () => {
+  test('rejects unknown paths and disallowed methods', async () => {
     expect((await bed.request('GET', '/v1/nothing')).body.error?.message).toBe(
       'The API has no route GET /v1/nothing.',
     )
@@ -173,7 +173,7 @@ describe('refuses', () => {
     expect((await bed.request('GET', '/v1/tasks/nobody/result')).status).toBe(404)
   })
 
-  test('a call that the state of the task does not allow', async () => {
+  test("rejects a call that conflicts with the task's state", async () => {
     const task = { id: 'live', name: 'double', every: '1h' }
     await bed.request('POST', '/v1/tasks', task)
     const { status, body } = await bed.request('POST', '/v1/tasks', { ...task, guarantee: 'exactly-once' })
@@ -191,7 +191,7 @@ describe('problem details', () => {
     'application/problem+json',
     'application/json, application/problem+json',
     'text/html,application/problem+json;q=0.5',
-  ])('for Accept: %s', async accept => {
+  ])('are returned for Accept: %s', async accept => {
     expect(await asked(accept)).toEqual([
       'application/problem+json',
       {
@@ -206,7 +206,7 @@ describe('problem details', () => {
   })
 
   test.each(['*/*', 'application/*', 'application/json', 'application/problem+json;q=0', ''])(
-    'not for Accept: %s',
+    'are not returned for Accept: %s',
     async accept => {
       expect(await asked(accept)).toEqual([
         'application/json',
@@ -216,14 +216,14 @@ describe('problem details', () => {
   )
 })
 
-test('a run id with a slash in it is one part of the path', async () => {
+test('a run id with an encoded slash is one path segment', async () => {
   const id = encodeURIComponent('task~17@1700000000000/2')
   const { status, body } = await bed.request('GET', `/v1/tasks/${id}`)
   expect([status, body.error?.code]).toEqual([404, 'NOT_FOUND'])
   expect(body.error?.message).toContain('task~17@1700000000000/2')
 })
 
-test('keys that would reach a prototype are plain keys', async () => {
+test('a payload cannot pollute prototypes', async () => {
   const { body } = await bed.request(
     'POST',
     '/v1/tasks',
@@ -234,12 +234,12 @@ test('keys that would reach a prototype are plain keys', async () => {
   expect(({} as { polluted?: unknown }).polluted).toBeUndefined()
 })
 
-test('the globals of the process stay its own', () => {
+test('the server does not replace the global Request class', () => {
   expect(globalThis.Request.name).toBe('Request')
   expect(new Request('http://x/').constructor).toBe(globalThis.Request)
 })
 
-describe('peers that misbehave', () => {
+describe('misbehaving clients', () => {
   const alive = async (): Promise<void> => expect((await bed.request('GET', '/v1/status')).status).toBe(200)
 
   const HEAD = 'HTTP/1.1\r\nHost: x\r\n'
@@ -268,32 +268,32 @@ describe('peers that misbehave', () => {
     await alive()
   })
 
-  test('half of a request is waited for', async () => {
+  test('the server waits for the rest of a partial request', async () => {
     expect(await bed.raw('GET /v1/status HTTP/1.1\r\nHos', 300)).toBe('')
     await alive()
   })
 
-  test('an answer that has begun gets no second one into it', async () => {
+  test('garbage after a request does not inject a second response', async () => {
     const good = `GET /v1/status ${HEAD}Authorization: Bearer ${bed.token}\r\n\r\n`
     const text = await bed.raw(`${good}nonsense\r\n\r\n`, 500)
     expect(text.match(/HTTP\/1\.1 \d+/g)?.length ?? 0).toBeLessThanOrEqual(1)
     await alive()
   })
 
-  test('a body that never comes costs its connection only, and ends with it', async () => {
+  test('an incomplete body affects only its own connection', async () => {
     const head = `POST /v1/tasks HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${bed.token}\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{"name"`
     expect(await bed.raw(head, 200)).toBe('')
     await alive()
   })
 
-  test('200 at once', async () => {
+  test('200 concurrent requests succeed', async () => {
     const answers = await Promise.all(
       Array.from({ length: 200 }, (_, i) => bed.request('POST', '/v1/tasks', { name: 'double', payload: i })),
     )
     expect(answers.every(({ status, body }) => status === 200 && body.status === 'created')).toBe(true)
   })
 
-  test('any JSON as a task is taken or refused, and the node goes on', async () => {
+  test('arbitrary JSON as a task returns 200 or 400', async () => {
     const field = fc.constantFrom(
       'id',
       'name',
@@ -323,7 +323,7 @@ describe('peers that misbehave', () => {
     await alive()
   })
 
-  test('any path is answered with JSON, and never as a fault of the node', async () => {
+  test('an arbitrary path returns JSON and never a server error', async () => {
     const part = fc.oneof(
       fc.constantFrom('v1', 'tasks', 'runs', 'result', '%2F', '%', '..', '@', ''),
       fc.string({ maxLength: 12 }),
@@ -336,7 +336,7 @@ describe('peers that misbehave', () => {
         fc.string({ maxLength: 20 }),
         async (verb, parts, query) => {
           const path = `/${parts.map(each => (each === '%' ? each : encodeURI(each.toWellFormed()))).join('/')}?${encodeURI(query.toWellFormed())}`
-          // The page, which `/x/..` means as well.
+          // Skip the dashboard, which paths such as `/x/..` also resolve to.
           if (/^\/*$/.test(new URL(`http://a${path}`).pathname)) return
           const { status, body } = await bed.request(verb, path)
           expect(status, `${verb} ${path} ${JSON.stringify(body)}`).toBeLessThan(500)
@@ -350,7 +350,7 @@ describe('peers that misbehave', () => {
 })
 
 describe('opening and closing', () => {
-  test('a port in use, an address of another machine, and no host: one line that says what to do', async () => {
+  test('listen errors are one line with a remedy', async () => {
     const taken = createServer().listen(0, '127.0.0.1')
     await new Promise(resolve => taken.once('listening', resolve))
     const { port } = taken.address() as { port: number }
@@ -372,11 +372,11 @@ describe('opening and closing', () => {
     '[x]:1',
     'a b:1',
     '',
-  ])('the address %j is refused, with its field', async http => {
+  ])('the address %j is rejected as an invalid http option', async http => {
     await expect(createNode({ http })).rejects.toMatchObject({ code: 'INVALID', field: 'http' })
   })
 
-  test('a token of one’s own, and one that is none', async () => {
+  test('a custom token is accepted unless it is too short', async () => {
     await expect(createNode({ http: { listen: '127.0.0.1:0', token: 'short' } })).rejects.toMatchObject({
       code: 'INVALID',
       field: 'http.token',
@@ -385,7 +385,7 @@ describe('opening and closing', () => {
     expect(node.http?.token).toBe('a-secret-of-my-own')
   })
 
-  test('IPv6', async () => {
+  test('the server listens on IPv6', async () => {
     const six = await ApiBed.open({ http: '[::1]:0' })
     expect(six.url).toMatch(/^http:\/\/\[::1\]:\d+$/)
     expect((await six.request('GET', '/v1/status')).status).toBe(200)
@@ -395,7 +395,7 @@ describe('opening and closing', () => {
   test('close() answers waiting requests, and ends although connections are kept alive', async () => {
     const own = await ApiBed.open()
     await own.request('POST', '/v1/tasks', { id: 'h', name: 'hold' })
-    // The request has to be under way.
+    // Wait until the request is in flight.
     const arrived = Promise.withResolvers<unknown>()
     subscribe('http.server.request.start', arrived.resolve)
     const waiting = own.request('GET', '/v1/tasks/h/result?wait=60s')
@@ -411,7 +411,7 @@ describe('opening and closing', () => {
   })
 })
 
-test('a token that is given with a line end is called without it', async () => {
+test('a trailing newline is trimmed from the token', async () => {
   const token = 'a-token-of-many-characters'
   const node = await createNode({ http: { listen: '127.0.0.1:0', token: `${token}\n` } })
   try {

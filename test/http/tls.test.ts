@@ -28,7 +28,7 @@ async function call(url: string, token: string): Promise<[unknown, number | unde
   return [name, answer.statusCode]
 }
 
-test('speaks TLS, and takes a renewed certificate while it runs', async () => {
+test('the API serves TLS and reloads a renewed certificate', async () => {
   copyFileSync(given('first.cert.pem'), cert)
   copyFileSync(given('first.key.pem'), key)
   const dataDir = join(folder, 'data')
@@ -37,14 +37,14 @@ test('speaks TLS, and takes a renewed certificate while it runs', async () => {
   expect(url).toMatch(/^https:\/\/127\.0\.0\.1:\d+$/)
   expect(await call(url, token)).toEqual(['first', 200])
 
-  // The commands of this machine need no certificate.
+  // Local CLI commands use plain HTTP and need no certificate.
   const api = await findApi(dataDir)
   expect(api?.url).toMatch(/^http:/)
   expect(
     (await fetch(`${api?.url}/v1/status`, { headers: { authorization: `Bearer ${token}` } })).status,
   ).toBe(200)
 
-  // Half of a renewal changes nothing.
+  // A new certificate without its key is ignored.
   copyFileSync(given('second.cert.pem'), cert)
   await new Promise(resolve => setTimeout(resolve, 2500))
   expect(await call(url, token)).toEqual(['first', 200])
@@ -55,7 +55,7 @@ test('speaks TLS, and takes a renewed certificate while it runs', async () => {
   }
 })
 
-test('names the file that is missing, wrong, or of another certificate', async () => {
+test('a missing, invalid or mismatched TLS file is named in the error', async () => {
   const refused = (http: object) => createNode({ http: { listen: '127.0.0.1:0', ...http } })
   const right = { cert: given('first.cert.pem'), key: given('first.key.pem') }
   const wrong = join(folder, 'wrong.pem')

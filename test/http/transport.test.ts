@@ -1,9 +1,9 @@
-/** Which of several nodes a request goes to. */
+/** Tests how the transport chooses among several nodes. */
 
 import { expect, test } from 'vitest'
 import { Transport } from '../../src/http/transport.ts'
 
-/** Answers with the address that was asked; nobody is at those that are gone. */
+/** Creates a transport whose fake nodes respond with their own origin. URLs in `gone` are unreachable. */
 function transportOf(
   urls: readonly string[],
   gone: ReadonlySet<string>,
@@ -29,14 +29,14 @@ function transportOf(
 const [A, B, C] = ['http://a', 'http://b', 'http://c'] as const
 const ask = (transport: Transport): Promise<{ origin: string }> => transport.request('GET', '/v1/status')
 
-test('calls that fail together pass over one node, not several', async () => {
+test('concurrent failures advance the transport by only one node', async () => {
   const { transport, asked } = transportOf([A, B, C], new Set([A]))
   const answers = await Promise.all([ask(transport), ask(transport), ask(transport)])
   expect(answers).toEqual([{ origin: B }, { origin: B }, { origin: B }])
   expect(asked).toEqual([A, A, A, B, B, B])
 })
 
-test('learns of further nodes, and stays with the one that answers', async () => {
+test('the transport keeps its current node when the URL list changes', async () => {
   const gone = new Set<string>([A])
   const { transport } = transportOf([A, B], gone)
   expect(await ask(transport)).toEqual({ origin: B })

@@ -1,4 +1,4 @@
-/** The workers of the examples, in Python and in shell, as their own processes; one of them serves a mesh. */
+/** Runs the example Python and shell workers as real processes, against a standalone node and a mesh. */
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -39,7 +39,7 @@ afterEach(async () => {
   nodes = []
 })
 
-/** Whether any process of the worker is left, also one that it has started. */
+/** Returns whether the worker or any of its child processes is still alive. */
 function isThere({ pid }: ChildProcess): boolean {
   try {
     return process.kill(-(pid as number), 0)
@@ -48,7 +48,7 @@ function isThere({ pid }: ChildProcess): boolean {
   }
 }
 
-/** In a group of its own, so that all of it can be ended. */
+/** Starts a worker in its own process group, so that it can be killed with its children. */
 function startWorker(node: Node, program: string, ...args: string[]): ChildProcess {
   const { url, token } = node.http ?? {}
   const worker = spawn(program, args, {
@@ -68,7 +68,7 @@ async function alone(): Promise<Node> {
 }
 
 describe('a worker in Python', () => {
-  test.runIf(HAS_PYTHON)('carries out runs, tells their errors, and ends when it is told to', async () => {
+  test.runIf(HAS_PYTHON)('executes runs, reports errors and stops on a signal', async () => {
     const node = await alone()
     const worker = startWorker(node, 'python3', 'worker.py')
     const payloads = ['one two three', 'one', '']
@@ -107,39 +107,33 @@ describe('a worker in Python', () => {
   })
 })
 
-test.runIf(HAS_SHELL)(
-  'a worker in shell runs a program for each run, with its output as the result',
-  async () => {
-    const node = await alone()
-    startWorker(node, './worker.sh', 'shout', 'sh', '-c', 'echo "for $CARILLON_RUN" >&2; tr a-z A-Z')
-    startWorker(node, './worker.sh', 'fail', 'sh', '-c', 'exit 3')
-    const task = await node.schedule({ name: 'shout', payload: 'hello' })
-    expect(await task.result()).toBe('"HELLO"')
-    const [run] = await node.runs(task.id)
-    expect((await node.logs(task.id)).map(({ line }) => line)).toEqual([`for ${run?.id}`])
-    const failing = await node.schedule({ name: 'fail', retry: false })
-    await expect(failing.result()).rejects.toMatchObject({ cause: { message: 'exit code 3' } })
-  },
-)
+test.runIf(HAS_SHELL)('the shell worker runs a program for each run and returns its output', async () => {
+  const node = await alone()
+  startWorker(node, './worker.sh', 'shout', 'sh', '-c', 'echo "for $CARILLON_RUN" >&2; tr a-z A-Z')
+  startWorker(node, './worker.sh', 'fail', 'sh', '-c', 'exit 3')
+  const task = await node.schedule({ name: 'shout', payload: 'hello' })
+  expect(await task.result()).toBe('"HELLO"')
+  const [run] = await node.runs(task.id)
+  expect((await node.logs(task.id)).map(({ line }) => line)).toEqual([`for ${run?.id}`])
+  const failing = await node.schedule({ name: 'fail', retry: false })
+  await expect(failing.result()).rejects.toMatchObject({ cause: { message: 'exit code 3' } })
+})
 
-test.runIf(HAS_SHELL)(
-  'a worker in shell that is killed leaves no process behind that would keep its run',
-  async () => {
-    const node = await alone()
-    const directory = await mkdtemp(join(tmpdir(), 'carillon-worker-'))
-    const signals = ['SIGKILL', 'SIGTERM'] as const
-    // What keeps its run begins just after the program.
-    const program = ['sh', '-c', 'sleep 1; : >"$0"; exec sleep 300']
-    const killed = signals.map(signal =>
-      startWorker(node, './worker.sh', signal, ...program, join(directory, signal)),
-    )
-    try {
-      await node.schedule(signals.map(name => ({ name })))
-      await eventually(async () => (await readdir(directory)).length === signals.length, 'both run')
-      for (const [i, worker] of killed.entries()) worker.kill(signals[i])
-      await eventually(() => !killed.some(isThere), 'no process is left')
-    } finally {
-      await rm(directory, { recursive: true })
-    }
-  },
-)
+test.runIf(HAS_SHELL)('a killed shell worker leaves no process that renews its lease', async () => {
+  const node = await alone()
+  const directory = await mkdtemp(join(tmpdir(), 'carillon-worker-'))
+  const signals = ['SIGKILL', 'SIGTERM'] as const
+  // The heartbeat process starts just after the program.
+  const program = ['sh', '-c', 'sleep 1; : >"$0"; exec sleep 300']
+  const killed = signals.map(signal =>
+    startWorker(node, './worker.sh', signal, ...program, join(directory, signal)),
+  )
+  try {
+    await node.schedule(signals.map(name => ({ name })))
+    await eventually(async () => (await readdir(directory)).length === signals.length, 'both run')
+    for (const [i, worker] of killed.entries()) worker.kill(signals[i])
+    await eventually(() => !killed.some(isThere), 'no process is left')
+  } finally {
+    await rm(directory, { recursive: true })
+  }
+})

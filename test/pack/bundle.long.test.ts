@@ -15,8 +15,8 @@ afterAll(() => rmSync(folder, { recursive: true }))
 test.each([
   ['es', 'mjs'],
   ['cjs', 'cjs'],
-])('a bundle (%s) with Carillon in it is told what to do', async (format, extension) => {
-  // The bundler of the tests is one of those that users have.
+])('bundling Carillon (%s) gives an error with a remedy', async (format, extension) => {
+  // Use vitest's bundler, which applications use too.
   const { build } = (await import(
     createRequire(import.meta.resolve('vitest')).resolve('rolldown')
   )) as Bundler

@@ -1,7 +1,6 @@
 /**
- * What a user gets: the package is packed, installed into an empty project, type-checked there, and run on the oldest
- * Node that it supports and on the one it is developed with, loaded in each way there is. The Nodes come from the npm
- * registry, as packages; npm's own cache keeps them.
+ * Packs the package, installs it into an empty project and type-checks it there. Then runs it with each module format
+ * on the oldest supported and the current Node.js version. The Node.js binaries are npm packages, so npm caches them.
  */
 
 import { spawn } from 'node:child_process'
@@ -42,7 +41,7 @@ beforeAll(async () => {
   scratch = await mkdtemp(join(tmpdir(), 'carillon-pack-'))
   user = join(scratch, 'user')
   nodes = join(scratch, 'nodes')
-  // Both to their end, also if one fails: the folder is removed next.
+  // Wait for both even if one fails, because the directory is removed afterwards.
   const made = await Promise.allSettled([makeUser(), installNodes()])
   for (const each of made) if (each.status === 'rejected') throw each.reason
 })
@@ -52,12 +51,12 @@ afterAll(async () => {
 })
 
 describe('the packed package', () => {
-  test('holds the build and its papers, and no sources or tests', async () => {
+  test('contains the build and licence, but no sources or tests', async () => {
     const installed = join(user, 'node_modules', 'carillon')
     const files = await readdir(installed, { recursive: true })
     expect(files).toEqual(expect.arrayContaining(['package.json', 'LICENSE', join('dist', 'index.js')]))
     expect(files.filter(file => /(?:^|[\\/])(?:src|test|scripts)(?:[\\/]|$)/.test(file))).toEqual([])
-    // Of the simulator only what the kit for tests needs: no worlds, no workloads, no judges.
+    // Only the simulator files that the test kit needs are shipped, without worlds, workloads or checkers.
     expect(files).toContain(join('dist', 'testing', 'index.js'))
     expect(files).not.toContain(join('dist', 'sim', 'world.js'))
     expect(files.filter(file => /(?<!\.d)\.ts$/.test(file)).sort()).toEqual(
@@ -65,7 +64,7 @@ describe('the packed package', () => {
     )
   })
 
-  test('is read from few files, as each costs time', async () => {
+  test('loads fewer than 25 files on import', async () => {
     const read = new Set([join(user, 'node_modules', 'carillon', 'dist', 'index.js')])
     for (const file of read)
       for (const [, from = ''] of (await readFile(file, 'utf8')).matchAll(/^import .*"(\.[^"]+)";$/gm))
@@ -74,7 +73,7 @@ describe('the packed package', () => {
     expect(read.size).toBeLessThan(25)
   })
 
-  test('type-checks in a strict project that checks its libraries too', async () => {
+  test('type-checks in a strict project without skipLibCheck', async () => {
     const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc')
     const { code, stdout } = await run(process.execPath, [tsc, '-p', '.'], { cwd: user })
     expect(stdout).toBe('')
@@ -88,7 +87,7 @@ describe('the packed package', () => {
     ['this', 'program.mjs'],
     ['this', 'program.cjs'],
     ['this', 'program.ts'],
-  ])('runs, and starts again on its data: Node %s, %s', async (version, program) => {
+  ])('runs and restarts on its data: Node %s, %s', async (version, program) => {
     const node = version === 'this' ? process.execPath : nodeOf(version)
     const dataDir = join(scratch, `data-${version}-${program}`)
     const expected = { node: version === 'this' ? process.version : `v${version}`, result: 42 }
@@ -108,7 +107,7 @@ describe('the packed package', () => {
     ['this', 'kit.test.mjs'],
     ['this', 'kit.test.cjs'],
   ])(
-    "the kit for tests works in Node's own runner: Node %s, %s",
+    'provides a test kit that works with node:test: Node %s, %s',
     { timeout: 60_000 },
     async (version, file) => {
       const node = version === 'this' ? process.execPath : nodeOf(version)
@@ -118,7 +117,7 @@ describe('the packed package', () => {
     },
   )
 
-  test('says plainly on an older Node which one it needs', async () => {
+  test('names the required version on an unsupported Node.js', async () => {
     const { code, stderr } = await run(nodeOf(TOO_OLD), ['program.mjs', join(scratch, 'none')], { cwd: user })
     expect(code).toBe(1)
     expect(stderr).toContain('22.12')
@@ -130,14 +129,14 @@ describe('the packed package', () => {
 describe('the packed command line', () => {
   const bin = (): string => join(user, 'node_modules', '.bin', 'carillon')
 
-  test('runs by its own name, as a file that may be run', async () => {
+  test('runs as an executable', async () => {
     const { code, stdout, stderr } = await run(bin(), ['--version'], { cwd: user })
     expect(stderr).toBe('')
     expect(stdout).toMatch(/^\d+\.\d+\.\d+\n$/)
     expect(code).toBe(0)
   })
 
-  test('runs handlers in JavaScript on the oldest Node, and says there why not in TypeScript', async () => {
+  test('runs JavaScript handlers on the oldest Node.js and explains why TypeScript fails there', async () => {
     const node = nodeOf(OLDEST)
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
     const up = (file: string) =>
@@ -159,7 +158,7 @@ describe('the packed command line', () => {
     expect(typed.code).toBe(2)
   })
 
-  test('says in one line on an older Node which one it needs', async () => {
+  test('names the required version in one line on an unsupported Node.js', async () => {
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
     const { code, stderr } = await run(nodeOf(TOO_OLD), [main, 'ls'], { cwd: user })
     expect(code).toBe(1)
@@ -186,13 +185,13 @@ async function makeUser(): Promise<void> {
   await writeJson(join(user, 'tsconfig.json'), TSCONFIG)
   for (const [name, text] of Object.entries({ ...PROGRAMS, ...CHECKED, ...HANDLERS, ...TESTS }))
     await writeFile(join(user, name), text)
-  // The types of Node are the user's own, as with any package; ours serve here. npm would remove them: last.
+  // Users supply their own @types/node. Add ours last, because npm install would remove it.
   await mkdir(join(user, 'node_modules', '@types'), { recursive: true })
   const types = join('node_modules', '@types', 'node')
   await symlink(join(ROOT, types), join(user, types), 'junction')
 }
 
-/** The package `node` fetches one of these for its platform; taken directly, no script has to run. */
+/** Installs the platform packages behind the `node` package directly, so that no install script has to run. */
 async function installNodes(): Promise<void> {
   await mkdir(nodes)
   await writeJson(join(nodes, 'package.json'), { name: 'nodes', private: true })
@@ -223,7 +222,7 @@ async function writeJson(path: string, value: unknown): Promise<void> {
   await writeFile(path, JSON.stringify(value, undefined, 2))
 }
 
-/** npm as it runs this test, or the one on the PATH. */
+/** Runs the npm that started this test, or else the npm on the PATH. */
 async function npm(args: readonly string[], cwd: string): Promise<void> {
   const script = process.env.npm_execpath
   const known = script !== undefined && /npm-cli\.c?js$/.test(script) && existsSync(script)
@@ -232,7 +231,7 @@ async function npm(args: readonly string[], cwd: string): Promise<void> {
   if (code !== 0) throw new Error(`npm ${args.join(' ')} ended with ${code}\n${stdout}\n${stderr}`)
 }
 
-/** Runs a command to its end; past the limit it is killed, and its code is null. */
+/** Runs a command to completion. On timeout the command is killed and its exit code is null. */
 function run(command: string, args: readonly string[], { cwd }: { cwd: string }): Promise<Ended> {
   const { promise, resolve, reject } = Promise.withResolvers<Ended>()
   const child = spawn(command, args, { cwd, env: cleanEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] })
@@ -253,7 +252,10 @@ function run(command: string, args: readonly string[], { cwd }: { cwd: string })
   return promise.finally(() => clearTimeout(limit))
 }
 
-/** The environment without what npm and vitest put there for this project. Certificates that the machine trusts stay: its registry may need them. */
+/**
+ * Returns the environment without npm's and vitest's variables. CA settings are kept because the registry may need
+ * them.
+ */
 function cleanEnvironment(): NodeJS.ProcessEnv {
   const clean: NodeJS.ProcessEnv = {}
   for (const [name, value] of Object.entries(process.env)) {

@@ -7,7 +7,7 @@ import { afterAll, expect, test } from 'vitest'
 const folder = mkdtempSync(join(tmpdir(), 'carillon-prepare-'))
 afterAll(() => rmSync(folder, { recursive: true }))
 
-/** Runs the script as npm does in a clone whose build only makes the folder. */
+/** Runs the prepare script as npm does, in a clone with a stub build. */
 function prepare(project: string): { readonly status: number | null; readonly isBuilt: boolean } {
   const clone = mkdtempSync(join(folder, 'clone-'))
   mkdirSync(join(clone, 'scripts'))
@@ -21,11 +21,11 @@ function prepare(project: string): { readonly status: number | null; readonly is
   return { status, isBuilt: existsSync(join(clone, 'dist')) }
 }
 
-test('a project that installs this one from git gets it built', () => {
+test('installing from git builds the package', () => {
   expect(prepare(folder)).toEqual({ status: 0, isBuilt: true })
 })
 
-test('a packed package has what the script would build, and no script that its install needs', () => {
+test('the packed package includes the build and has no install scripts', () => {
   const text = readFileSync(new URL('../../package.json', import.meta.url), 'utf8')
   const { files, scripts } = JSON.parse(text) as { files: string[]; scripts: Record<string, string> }
   expect(files).toContain('dist')

@@ -1,26 +1,26 @@
 /**
- * The user's project of pack.test.ts: one program in each way to load the package. Texts, because the types of
- * `carillon` are there only once it is packed. Each program is run twice on one data directory, and prints one line
- * of JSON; it doesn't call exit, so it ends only if close() lets go of everything.
+ * The sample project of pack.long.test.ts, with one program per module format. The programs are strings because the
+ * types of `carillon` exist only after packing. Each program runs twice on the same data directory and prints one JSON
+ * line. It never calls process.exit(), so it terminates only if close() releases all resources.
  */
 
 /** What a program prints. */
 export interface Printed {
   readonly node: string
   readonly result: number
-  /** The state of the task for tomorrow: absent when the directory is new, kept from then on. */
+  /** State of the task scheduled for tomorrow. It is null on the first start. */
   readonly tomorrow: string | null
   readonly preview: readonly string[]
   readonly occurrences: readonly string[]
 }
 
-/** Nine in Paris on workdays, around the night when its clocks go forward (29 March 2026, a Sunday). */
+/** 09:00 in Paris on weekdays, around the daylight saving transition of Sunday, 29 March 2026. */
 export const OCCURRENCES = [
   '2026-03-27T08:00:00.000Z',
   '2026-03-30T07:00:00.000Z',
   '2026-03-31T07:00:00.000Z',
 ]
-/** The same from now on, in summer or in winter. */
+/** Matches 09:00 in Paris, in summer or winter time. */
 export const PREVIEW = /T0[78]:00:00\.000Z$/
 
 const BODY = `
@@ -41,7 +41,7 @@ const BODY = `
   }))
 `
 
-/** By the file's name. */
+/** Program sources by file name. */
 export const PROGRAMS: Readonly<Record<string, string>> = {
   'program.mjs': `
 import { createNode, occurrences } from 'carillon'
@@ -64,7 +64,7 @@ const double = async (run: Run<number>): Promise<number> => run.payload * 2
 ${BODY}`,
 }
 
-/** Tests of a user, for Node's own runner: the kit comes with the package, loaded in each way there is. */
+/** A sample node:test test that uses the packaged test kit. It runs with each module format. */
 const TESTED = `
 test('a nightly task of three nodes', async () => {
   const mesh = await createTestMesh({ nodes: 3, handlers: { double: async run => run.payload * 2 } })
@@ -94,7 +94,7 @@ const { createTestMesh } = require('carillon/testing')
 ${TESTED}`,
 }
 
-/** Only checked: how a CommonJS user of TypeScript sees the types, and what the types must refuse. */
+/** Files that are only type-checked: CommonJS usage, and code that the types must reject. */
 export const CHECKED: Readonly<Record<string, string>> = {
   'common.cts': `
 import carillon = require('carillon')
@@ -193,7 +193,7 @@ export const TSCONFIG = {
     module: 'NodeNext',
     types: ['node'],
     strict: true,
-    // The user's side is strict about libraries as well: ours must be right without our own settings.
+    // Check library types too. Our declarations must be valid without our own compiler settings.
     skipLibCheck: false,
     exactOptionalPropertyTypes: true,
     noUncheckedIndexedAccess: true,

@@ -8,7 +8,10 @@ import { allBlocksOf, type Block, blocksOf, runBlock } from './blocks.ts'
 import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, namedProgramsOf, programsOf } from './guide-programs.ts'
 import { textOf, WRITTEN_PAGES } from './pages.ts'
 
-/** What the kit has not: a real shell, a database, nodes and clients over a real network, files of handlers. Other tests have these. */
+/**
+ * Matches examples that need features the test kit lacks: a shell, a database, a real network or handler files. Other
+ * tests cover them.
+ */
 const ELSEWHERE = /commands:|createClient|handlerAt|listen:|relayOutbox/
 const blocks = WRITTEN_PAGES.filter(page => !isGuide(page)).flatMap(page =>
   blocksOf(textOf(page)).map(block => ({ page, block })),
@@ -20,7 +23,7 @@ const guides = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
 /** guides.long.test.ts runs the remaining examples of the guides. */
 const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(block.code))]
 
-test('the pages have programs, and most of them run here', () => {
+test('most programs in the docs are executed by this file', () => {
   expect(blocks.length - here.length).toBe(1)
   expect(virtual.length).toBeGreaterThanOrEqual(50)
   expect(here.map(({ page }) => page)).toContain('README.md')
@@ -33,12 +36,12 @@ test('only the known excerpts of the guides are not executed', () => {
   expect(excerpts).toHaveLength(6)
 })
 
-test.each(virtual)('the program at $page:$block.line does what it says', async ({ block }) => {
+test.each(virtual)('the program at $page:$block.line behaves as documented', async ({ block }) => {
   const { compared, tests } = await runBlock(block)
   expect(compared + tests + (block.code.match(/\.log\(/g)?.length ?? 0)).toBeGreaterThan(0)
 })
 
-test('the programs in TypeScript are right by its strict rules', () => {
+test('the TypeScript programs pass strict type checking', () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-blocks-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   const named = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
@@ -62,7 +65,7 @@ test('the programs in TypeScript are right by its strict rules', () => {
   expect(status, stdout).toBe(0)
 })
 
-test('something is compared, and a difference is found', async () => {
+test('runBlock detects a wrong documented value', async () => {
   const block = (code: string): Block => ({ line: 1, language: 'ts', code })
   const program = (comment: number): string => `import { createNode } from 'carillon'
 const node = await createNode({ handlers: { two: (run: { attempt: number }) => run.attempt + 1 } })

@@ -1,6 +1,6 @@
 /**
- * The programs of a page, run on virtual time: a block's `createNode` gives out a node of a test mesh, whose results are
- * waited for as long as it takes; what it prints is compared with the comment behind.
+ * Runs the programs of a docs page on virtual time. `createNode` returns a test mesh node, and waiting for a result
+ * advances the clock. Each printed value is compared with the trailing comment on its line.
  */
 
 import { stripTypeScriptTypes } from 'node:module'
@@ -10,7 +10,7 @@ import * as guard from '../../src/integrations/guard/index.ts'
 import { createTestMesh, type TestMesh } from '../../testing/index.ts'
 
 export interface Block {
-  /** Of the page, from 1. */
+  /** 1-based line number in the page. */
   readonly line: number
   readonly language: string
   readonly code: string
@@ -29,7 +29,7 @@ export function blocksOf(markdown: string): Block[] {
   return allBlocksOf(markdown).filter(({ code }) => /(?:from |require\()'carillon(?:\/testing)?'/.test(code))
 }
 
-/** Runs a block; rejects with what is wrong. Returns how many printed values were compared, and tests run. */
+/** Runs a block and rejects on a mismatch. Returns the number of compared values and executed tests. */
 export async function runBlock({ code, language }: Block): Promise<{ compared: number; tests: number }> {
   const meshes: Array<Promise<TestMesh>> = []
   const tests: Array<() => Promise<void>> = []
@@ -61,12 +61,12 @@ export async function runBlock({ code, language }: Block): Promise<{ compared: n
   const program = new AsyncFunction('modules', 'require', 'console', body)
   await program(modules, (name: string) => modules[name], { log: (...what: unknown[]) => printed.push(what) })
   for (const each of tests) await each()
-  // What is not awaited ends with its node, too.
+  // Wait for the nodes to close, which also covers work that the program did not await.
   for (const mesh of meshes) await (await mesh).node.closed
   return { compared: compare(code, printed), tests: tests.length }
 }
 
-/** The node, whose tasks' results are waited for in virtual time. */
+/** Wraps the node so that waiting for a task's result advances virtual time. */
 function patient(mesh: TestMesh): unknown {
   return new Proxy(mesh.node, {
     get(node, property) {
@@ -92,7 +92,7 @@ function patientEvents<T>(mesh: TestMesh, events: AsyncIterable<T>): AsyncIterab
   return { [Symbol.asyncIterator]: () => ({ next, return: () => iterator.return?.() ?? next() }) }
 }
 
-/** `console.log(...) // value`, as far as the comment is one; each such line prints once. */
+/** Checks each `console.log(...) // value` line whose comment is a value. Each such line must print once. */
 export function compare(code: string, printed: readonly unknown[][]): number {
   const left = [...printed]
   let compared = 0

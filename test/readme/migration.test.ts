@@ -14,15 +14,18 @@ const rows = [...text.matchAll(/^\| (`[^|]+) \| `(\w+)` \|/gm)].flatMap(([, thei
 )
 const answered = rows.filter(({ word, ours }) => word !== ours && optionHint(word, 5) !== undefined)
 
-test('the page has the words that errors know', () => {
+test('the migration pages cover more than 15 options that have error hints', () => {
   expect(answered.length).toBeGreaterThan(15)
 })
 
-test.each(answered)('the page and the error about $word lead to the same option', ({ word, ours }) => {
-  // What ends goes by itself, so the error asks for no option; a rate is one of the limits of the handler.
-  const said = { keep: 'after the retention period', limit: 'set it on the handler' }[ours]
-  expect(optionHint(word, 5)).toContain(said ?? ours)
-})
+test.each(answered)(
+  'the migration page and the error hint for $word suggest the same option',
+  ({ word, ours }) => {
+    // These two hints name no task option. Finished tasks expire automatically, and rate limits are set on the handler.
+    const said = { keep: 'after the retention period', limit: 'set it on the handler' }[ours]
+    expect(optionHint(word, 5)).toContain(said ?? ours)
+  },
+)
 
 test.each(['kubernetes', 'eventbridge', 'systemd'])(
   'the %s example imports the documented task',

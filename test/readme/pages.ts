@@ -1,11 +1,11 @@
-/** The README, CONTRIBUTING and the pages under docs: their programs, sessions and links are held to what they say. */
+/** Lists the documentation pages whose programs, terminal sessions and links are tested. */
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { NOTICE } from '../../site/reference/markdown.ts'
 import { filesUnder, ROOT } from '../architecture/source.ts'
 
-/** Paths from the root. */
+/** Paths relative to the repository root. */
 export const PAGES: readonly string[] = ['README.md', 'CONTRIBUTING.md', ...filesUnder('docs', '.md')]
 
 /** Excludes the generated reference, whose examples are fragments from doc comments and help texts. */

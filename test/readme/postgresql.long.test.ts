@@ -16,7 +16,7 @@ const TUTORIAL = textOf('docs/tutorials/postgresql.md')
 const PAGE = textOf('docs/databases/postgresql.md')
 const OWN_NAME = join(import.meta.dirname, '../support/own-name.ts')
 
-describe.runIf(hasPostgres).concurrent('the program of three instances', () => {
+describe.runIf(hasPostgres).concurrent('the PostgreSQL tutorial program', () => {
   let directory: string
   let server: PostgresServer
   const file = (name: string): string => join(directory, name)
@@ -75,7 +75,7 @@ describe.runIf(hasPostgres).concurrent('the program of three instances', () => {
     ['', { PGSSLMODE: 'no-verify' }],
     ['?sslmode=require&uselibpqcompat=true', {}],
   ] as const)(
-    'has three encrypted connections, and ends without a word, with "%s" and %o',
+    'uses three encrypted connections and exits silently with "%s" and %o',
     async ([query, env], context) => {
       const { expect } = context
       expect(PAGE).toContain(query.slice(1) || 'PGSSLMODE=no-verify')
@@ -96,7 +96,7 @@ describe.runIf(hasPostgres).concurrent('the program of three instances', () => {
   test.for([
     ['?sslmode=require', /STORE_UNREACHABLE/, /unable to verify the first certificate/],
     ['?sslmode=verify-full&sslrootcert=/no/root.pem', /INVALID/, /no such file/],
-  ] as const)('says why it does not start with "%s"', async ([query, errorCode, why], context) => {
+  ] as const)('explains its startup failure with "%s"', async ([query, errorCode, why], context) => {
     const { code, said } = await (await started(query, {}, context)).ended
     context.expect([code, said]).toEqual([1, context.expect.stringMatching(why)])
     context.expect(said).toMatch(errorCode)

@@ -18,7 +18,7 @@ function headings(markdown: string): string[] {
   return matches(markdown, /^### (.+)/gm).map(heading => heading.replace(/[`~?()]/g, ''))
 }
 
-/** What stands in backquotes in the first column of a page's tables. */
+/** Returns the code spans in the first column of a page's tables. */
 function listed(page: string): string[] {
   return textOf(page)
     .split('\n')
@@ -28,7 +28,7 @@ function listed(page: string): string[] {
     )
 }
 
-/** The names of an interface's members, by the layout of the source: two spaces before each. */
+/** Returns an interface's member names, recognized by their two-space indentation. */
 function membersOf(path: string, name: string): string[] {
   const body =
     new RegExp(`^export interface ${name}\\b.*?\\{\\n(.*?)^\\}`, 'ms').exec(textOf(path))?.[1] ?? ''

@@ -1,4 +1,4 @@
-/** The simulator's options about scenarios: what may be said together, and what is written and printed. */
+/** Tests the simulator's scenario options: valid combinations, written files and output. */
 
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { readScenario } from '../../sim/mesh/scenario.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const KEPT = 'sim/scenarios/ack-at-w-1.json'
-/** A mesh in which nothing goes wrong, for a moment. */
+/** Arguments for a short fault-free mesh simulation. */
 const CALM = ['--nodes', '3', '--mix', 'calm', '--minutes', '0.01']
 
 let dir: string
@@ -31,7 +31,7 @@ function simulate(...args: string[]): Promise<{ code: number; output: string }> 
 }
 
 describe('a scenario', () => {
-  test('says the seed and the minutes; the seed may be another one', () => {
+  test('supplies the seed and duration, and --seed overrides the seed', () => {
     const file = join(root, KEPT)
     const { seed, minutes } = readScenario(file)
     expect(readOptions(['--scenario', file])).toMatchObject({ seed, minutes, isMesh: true, seeds: 1 })
@@ -47,11 +47,11 @@ describe('a scenario', () => {
     [['--nodes', '3'], '--nodes is not allowed with --scenario'],
     [['--mutants'], '--mutants is not allowed with --scenario'],
     [['--mutant', 'none'], '--mutant is "none"; known are ack-before-sync,'],
-  ])('is refused with %s', (others, why) => {
+  ])('cannot be combined with %s', (others, why) => {
     expect(() => readOptions(['--scenario', join(root, KEPT), ...others])).toThrow(why)
   })
 
-  test('that is wrong is refused, by its file and field', async () => {
+  test('that is invalid is rejected with its file and field', async () => {
     const file = join(dir, 'wrong.json')
     writeFileSync(file, JSON.stringify({ about: '', seed: 1, minutes: 1, nodes: 3, strikes: 7 }))
     expect(() => readOptions(['--scenario', file])).toThrow(
@@ -60,7 +60,7 @@ describe('a scenario', () => {
     expect(await simulate('--scenario', file)).toEqual({ code: 2, output: '' })
   })
 
-  test('of one node cannot be written, nor made smaller', () => {
+  test('can be saved or shrunk only for a mesh', () => {
     expect(() => readOptions(['--save-scenario', 'x'])).toThrow('--save-scenario is of a mesh')
     expect(() => readOptions(['--shrink', 'x'])).toThrow('--shrink is of a mesh')
   })
@@ -73,11 +73,11 @@ test.each([
   [['--minutes', '0'], '--minutes is "0"; allowed is a number above 0'],
   [['--nodes', '2'], '--nodes is "2"; allowed is 1, or a whole number from 3'],
   [['--json', 'nowhere/x.json'], '--json is "nowhere/x.json": there is no folder nowhere'],
-])('%j is refused before anything runs', (args, why) => {
+])('%j is rejected before the simulation starts', (args, why) => {
   expect(() => readOptions(args)).toThrow(why)
 })
 
-test('a known bug is kept with the scenario that is written, and told of when that runs without it', async () => {
+test('a saved scenario records its mutant and mentions it when run without it', async () => {
   const file = join(dir, 'bug.json')
   const bug = ['--mutant', 'ack-at-w-1']
   const saved = await simulate(...CALM, ...bug, '--save-scenario', file)
@@ -86,7 +86,7 @@ test('a known bug is kept with the scenario that is written, and told of when th
   expect((await simulate('--scenario', file)).output).toContain('--mutant ack-at-w-1 puts it in')
 })
 
-test('a seed is written as a scenario, which gives its hash', async () => {
+test("a saved scenario reproduces its seed's trace hash", async () => {
   const file = join(dir, 'seed.json')
   const seed = ['--seed', '6', '--nodes', '3', '--mix', 'crash', '--minutes', '0.2']
   const saved = await simulate(...seed, '--save-scenario', file)
@@ -100,7 +100,7 @@ test('a seed is written as a scenario, which gives its hash', async () => {
   expect(read.output).toContain(`seed 6: passed, hash ${hash}`)
 })
 
-test('a failure is shrunk: the fault, the file, and how to replay it', async () => {
+test('--shrink prints the violation, the file and the replay command', async () => {
   const file = join(dir, 'small.json')
   const bug = ['--mutant', 'ack-at-w-1']
   const { code, output } = await simulate('--scenario', KEPT, ...bug, '--shrink', file, '--tries', '2')
@@ -111,7 +111,7 @@ test('a failure is shrunk: the fault, the file, and how to replay it', async () 
   expect(readScenario(file)).toMatchObject({ judge: 'durability', mutant: 'ack-at-w-1' })
 })
 
-test('a run without faults is not shrunk', async () => {
+test('--shrink fails for a passing simulation', async () => {
   const file = join(dir, 'none.json')
   const { code, output } = await simulate(...CALM, '--shrink', file)
   expect(code).toBe(1)

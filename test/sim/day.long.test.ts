@@ -1,6 +1,6 @@
 /**
- * A day of a node in virtual time, from Friday evening to Saturday evening: every schedule fires exactly at its
- * instants, as the minute stepper says, which shares nothing with src.
+ * Simulates a node from Friday evening to Saturday evening. Every schedule must fire exactly when the minute stepper,
+ * an oracle that shares no code with src, predicts.
  */
 
 import { describe, expect, test } from 'vitest'
@@ -12,7 +12,7 @@ import { BEGAN_AT, Bed } from '../node/bed.ts'
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
 const MINUTE_MS = 60_000
-/** On no instant of any of the schedules. */
+/** A start time that is not an occurrence of any schedule. */
 const FROM = Date.UTC(2025, 0, 3, 18, 0, 30, 250)
 const TO = FROM + DAY_MS
 const LATE_MS_MAX = 2
@@ -20,9 +20,9 @@ const LATE_MS_MAX = 2
 const AUTO = { gap: 'auto', overlap: 'auto' } as const
 
 const { store } = DEFAULT_OPTIONS
-/** Few ranges: the horizon of each is moved each second. */
+/** Uses few ranges, because each range's horizon advances every second. */
 const IN_MEMORY: Partial<EngineOptions> = { store: { ...store, ranges: 4 } }
-/** Segments so short that every task goes to the index, and comes back from there. */
+/** Uses segments so short that every task is flushed to the index and loaded from it. */
 const OVER_INDEX: Partial<EngineOptions> = {
   store: { ...store, ranges: 4, journal: { ...store.journal, segmentChangesMax: 10 } },
 }
@@ -61,12 +61,12 @@ const EVERYS: ReadonlyArray<readonly [everyMs: number, anchor: number]> = [
   [7 * DAY_MS, FROM - 1],
 ]
 
-describe('a day', () => {
+describe('a simulated day', () => {
   const oneDay: ReadonlyArray<readonly [string, Partial<EngineOptions>]> = [
     ['in memory', IN_MEMORY],
     ['over the index', OVER_INDEX],
   ]
-  test.each(oneDay)('%s: every schedule fires at its instants, once, and on time', async (_, options) => {
+  test.each(oneDay)('%s: every occurrence fires once and on time', async (_, options) => {
     const bed = new Bed(options)
     bed.clock.jump(FROM - BEGAN_AT)
     bed.handle('work')
@@ -87,13 +87,13 @@ describe('a day', () => {
     await bed.stop()
   })
 
-  test('and its oracle: the schedules fire as often as they should', () => {
+  test('the oracle predicts the expected number of occurrences', () => {
     const counts = new Map([...expectedOfAll()].map(([id, instants]) => [id, instants.length]))
     expect(counts.get('cron-0')).toBe(1440)
     expect(counts.get('cron-4')).toBe(24)
     expect(counts.get('cron-7')).toBe(1)
     expect(counts.get('cron-11')).toBe(0) // Saturday
-    expect(counts.get('cron-12')).toBe(0) // Friday ten o'clock in Los Angeles has passed nine, and then it is Saturday
+    expect(counts.get('cron-12')).toBe(0) // starts on Friday at 10:00 in Los Angeles, after the 09:00 occurrence
     expect(counts.get('cron-13')).toBe(9) // from 19:00 to 24:00 in Berlin
     expect(counts.get('every-0')).toBe(2880)
   })

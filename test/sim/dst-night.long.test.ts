@@ -1,7 +1,7 @@
 /**
- * Nights on which the clocks change, through the engine: forwards and back, in zones whose gap or overlap is an hour or
- * half of one, at two in the morning, at three and at midnight; with every DST policy; and with a node that is down
- * while it happens. The judge is the minute stepper, which shares nothing with src.
+ * Tests the engine across daylight saving transitions: forward and back, by 30 or 60 minutes, at 00:00, 02:00 and
+ * 03:00, with every DST policy, and with a node that is down meanwhile. The oracle is the minute stepper, which shares
+ * no code with src.
  */
 
 import { describe, expect, test } from 'vitest'
@@ -26,7 +26,7 @@ const MISSED_AFTER_MS = 60_000
 /** Runs that were due while the node was down start this soon after its start. */
 const CAUGHT_UP_MS_MAX = 50
 
-/** So short that every task goes to the index, and comes back from there. */
+/** Uses segments so short that every task is flushed to the index and loaded from it. */
 const SEGMENTS: Partial<EngineOptions> = {
   store: {
     ...DEFAULT_OPTIONS.store,
@@ -76,7 +76,7 @@ describe.each(NIGHTS)('%s, %s, by %i minutes', (tz, about, shiftMinutes) => {
   const from = night.at - 2.5 * HOUR_MS + 12_345
   const to = night.at + 2.5 * HOUR_MS
 
-  test('every pattern fires at its instants, with every policy', async () => {
+  test('every pattern fires at the expected times under every DST policy', async () => {
     const bed = await bedAt(from)
     await bed.done(bed.node.schedule(tasks(tz)))
     await bed.until(to - BEGAN_AT + LATE_MS_MAX)
@@ -90,7 +90,7 @@ describe.each(NIGHTS)('%s, %s, by %i minutes', (tz, about, shiftMinutes) => {
     await bed.stop()
   })
 
-  test('a node that is down meanwhile makes up for it as the misfire policy says', async () => {
+  test('a node that is down during the transition catches up according to the misfire policy', async () => {
     const bed = await bedAt(from)
     await bed.done(bed.node.schedule(tasks(tz)))
     await bed.until(night.at - 70 * MINUTE_MS - BEGAN_AT + 30_000)
@@ -131,7 +131,7 @@ async function bedAt(from: number): Promise<Bed> {
   return bed
 }
 
-/** Patterns meet every DST policy, and neighbours another misfire policy. */
+/** Each pattern is combined with every DST policy. The misfire policy rotates between combinations. */
 function idOf(pattern: number, policy: number): string {
   return `${MISFIRES[(pattern + policy) % 3]}-${pattern}-${policy}`
 }
@@ -168,7 +168,7 @@ function firedOf(bed: Bed): Map<string, number[]> {
   return fired
 }
 
-/** The change about that day: the judge looks for it, and it is what the table says. */
+/** Finds the transition near that day with the oracle and checks it against the table. */
 function nightOf(tz: string, about: string, shiftMinutes: number): Night {
   const offsetAt = offsetReader(tz)
   const day = Date.parse(about)

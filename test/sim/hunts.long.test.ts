@@ -1,11 +1,11 @@
-/** Hunts for known bugs: how they are counted, and that each kind has its judges. */
+/** Tests mutant hunts, which run seeds until a checker detects an injected bug. */
 
 import { describe, expect, test } from 'vitest'
 import { type Caught, hunted, type Quarry, quarries } from '../../sim/hunts.ts'
 
 const OPTIONS = { minutes: 1, isMesh: false, nodes: undefined, mutant: undefined }
 
-/** It is found in these seeds. */
+/** Returns a fake mutant that is detected in the given seeds. */
 function quarry(found: readonly number[], asked: number[] = []): Quarry {
   return {
     kind: 'node',
@@ -22,7 +22,7 @@ function quarry(found: readonly number[], asked: number[] = []): Quarry {
 }
 
 describe('several hunts for one bug', () => {
-  test('share no seed, and their median is told', async () => {
+  test('use disjoint seeds and report their median', async () => {
     const asked: number[] = []
     const { hunts, median } = await hunted(quarry([3, 11, 25], asked), 1, 10, 3)
     expect(hunts.map(({ seeds }) => seeds)).toEqual([3, 1, 5])
@@ -37,7 +37,7 @@ describe('several hunts for one bug', () => {
   })
 })
 
-test('there are 25 known bugs and more, of three kinds, and each says what it breaks', () => {
+test('there are at least 25 mutants of three kinds, each with a description', () => {
   const all = quarries(OPTIONS)
   expect(new Set(all.map(({ kind }) => kind))).toEqual(new Set(['node', 'mesh', 'replication']))
   expect(new Set(all.map(({ name }) => name)).size).toBeGreaterThanOrEqual(25)
@@ -46,9 +46,12 @@ test('there are 25 known bugs and more, of three kinds, and each says what it br
   expect(new Set(quarries({ ...OPTIONS, isMesh: true }).map(({ kind }) => kind))).toEqual(new Set(['mesh']))
 })
 
-test.each(['early-clock', 'follow-up not relayed'])('%s is hunted by its name alone', async name => {
-  const [found, ...more] = quarries({ ...OPTIONS, mutant: name })
-  expect(more).toEqual([])
-  const { median } = await hunted(found as Quarry, 1, 10, 1)
-  expect(median).toBeGreaterThan(0)
-})
+test.each(['early-clock', 'follow-up not relayed'])(
+  'the mutant %s can be selected by name and is detected',
+  async name => {
+    const [found, ...more] = quarries({ ...OPTIONS, mutant: name })
+    expect(more).toEqual([])
+    const { median } = await hunted(found as Quarry, 1, 10, 1)
+    expect(median).toBeGreaterThan(0)
+  },
+)

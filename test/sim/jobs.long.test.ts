@@ -1,4 +1,4 @@
-/** Seeds that are spread over processes come to the same as seeds that one process runs, and nothing is left behind. */
+/** Tests that parallel simulator jobs give the same results as one process and leave no processes behind. */
 
 import { execFile, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -26,7 +26,7 @@ function simulate(...args: string[]): Promise<{ code: number; output: string }> 
   })
 }
 
-/** All that does not depend on how quick the machine is. */
+/** Returns the output without wall-clock timings. */
 function timeless(output: string): string[] {
   return output.split('\n').map(line => line.replace(/ in [\d.]+ s \(\d+ times real time\)/, ''))
 }
@@ -44,7 +44,7 @@ describe('with several jobs', () => {
   test.each([
     [['--mix', 'calm', '--minutes', '0.3', '--mutant', 'early-clock']],
     [['--nodes', '3', '--minutes', '0.1']],
-  ])('%s prints the same as with one, in order, failures included', async options => {
+  ])('%s prints the same output as with one job, including failures', async options => {
     const seeds = ['--seed', '3', '--seeds', '3', ...options]
     const [one, two] = await Promise.all([simulate(...seeds), simulate(...seeds, '--jobs', '2')])
     expect(one.output.match(/^seed \d: \w+, hash/gm)).toHaveLength(3)
@@ -52,7 +52,7 @@ describe('with several jobs', () => {
     expect(two.code).toBe(one.code)
   })
 
-  test('the same figures are written', async () => {
+  test('the statistics are the same as with one job', async () => {
     const seeds = ['--seed', '3', '--seeds', '3', '--minutes', '0.2', '--mix', 'calm']
     const dir = mkdtempSync(join(tmpdir(), 'carillon-figures-'))
     try {
@@ -67,11 +67,11 @@ describe('with several jobs', () => {
     }
   })
 
-  test('a process that dies fails its seed, and the others go on', async () => {
+  test('a crashed process fails its seed and the other seeds still run', async () => {
     const args = ['--mesh', '--nodes', '3', '--mix', 'calm', '--minutes', '0.01']
     const options = readOptions(args)
     const jobs = [1, 2, 3].map(seed => ({ seed, isAgain: false }))
-    // It does not know what it is told, and ends at once.
+    // The unknown flag makes each process exit immediately.
     const results = []
     for await (const result of runJobs(jobs, runnerOf(options), {
       processes: 2,
@@ -82,8 +82,8 @@ describe('with several jobs', () => {
     for (const { faults } of results) expect(faults).toEqual(['the process that ran it ended: exit code 1'])
   })
 
-  // SIGKILL cannot be passed on: they see that the one that began them has gone.
-  test.each(['SIGINT', 'SIGKILL'] as const)('%s ends all of them', async signal => {
+  // SIGKILL cannot be forwarded, so the children must detect that their parent has exited.
+  test.each(['SIGINT', 'SIGKILL'] as const)('%s to the parent stops all child processes', async signal => {
     const args = ['sim/main.ts', '--seeds', '19', '--jobs', '2', '--minutes', '0.2', '--mix', 'calm']
     const parent = spawn(process.execPath, args, { cwd: root, stdio: ['ignore', 'pipe', 'inherit'] })
     left.push(parent.pid as number)
@@ -106,7 +106,7 @@ test.each([
   ['--jobs', '0'],
   ['--jobs', '2', '--verbose'],
   ['--jobs', '2', '--mutants'],
-])('%s %s is refused', async (...args) => {
+])('%s %s is rejected', async (...args) => {
   expect(await simulate(...args)).toEqual({ code: 2, output: '' })
 })
 

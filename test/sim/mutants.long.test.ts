@@ -1,10 +1,12 @@
-/** Known bugs, put in one at a time: the checkers find them. All of them, with more seeds: `npm run sim -- --mutants`. */
+/**
+ * Tests that the checkers detect injected bugs. To test all mutants with more seeds, run `npm run sim -- --mutants`.
+ */
 
 import { describe, expect, test } from 'vitest'
 import { hunt, MUTANTS } from '../../sim/mutants/index.ts'
 import { MIXES, runSeed } from '../../sim/world.ts'
 
-describe('a known bug is found within a few seeds', () => {
+describe('a mutant is detected within a few seeds', () => {
   test.each([
     ['early-clock', /^timeliness: .* before its instant/],
     ['no-sync', /^(completion|recurrence|strict|cancel|keys|limits): |the engine died/],
@@ -20,7 +22,7 @@ describe('a known bug is found within a few seeds', () => {
   })
 })
 
-test('a mutant leaves nothing behind: the seed passes again after it', async () => {
+test('mutants do not affect later simulations', async () => {
   const run = { seed: 1, minutes: 1, mix: 'calm' }
   const before = await runSeed(run)
   for (const mutant of MUTANTS.filter(({ name }) => name === 'early-clock' || name === 'keys-ignored'))
@@ -29,7 +31,7 @@ test('a mutant leaves nothing behind: the seed passes again after it', async () 
   expect(before.faults).toEqual([])
 })
 
-test('each mutant has a name of its own, says what it breaks, and its mix is known', () => {
+test('each mutant has a unique name, a description and a valid mix', () => {
   expect(new Set(MUTANTS.map(mutant => mutant.name)).size).toBe(MUTANTS.length)
   for (const { breaks, mix } of MUTANTS) {
     expect(breaks).not.toBe('')

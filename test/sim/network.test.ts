@@ -27,8 +27,8 @@ function send(from: NetOfTest, to: NetOfTest, plane: Plane, number: number, leng
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, at) => at)
 
-describe('the liveness plane', () => {
-  test('loses 30 % of its frames where the link does, and keeps the rest', async () => {
+describe('the liveness channel', () => {
+  test('loses 30 % of its frames on a link with that loss rate', async () => {
     const nets = new SimulatedNets(1)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { loss: 0.3 })
@@ -38,13 +38,13 @@ describe('the liveness plane', () => {
       await nets.clock.advanceBy(1)
     }
     await nets.clock.advanceBy(100)
-    // Sigma is 32 frames: five of them.
+    // The tolerance is five standard deviations of 32 frames.
     expect(Math.abs(numbersAt(b, a, 'liveness').length - 3500)).toBeLessThan(160)
     expect(numbersAt(a, b, 'liveness')).toHaveLength(5000)
     expect(a.host.traffic.planes.liveness.lostFrames).toBe(5000 - numbersAt(b, a, 'liveness').length)
   })
 
-  test('brings frames twice, late and out of order where the link does', async () => {
+  test('duplicates, delays and reorders frames as the link does', async () => {
     const nets = new SimulatedNets(2)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { duplicate: 0.2, late: 0.1 })
@@ -60,7 +60,7 @@ describe('the liveness plane', () => {
     expect(overtaken.length).toBeGreaterThan(200)
   })
 
-  test('brings no frame of one connection in the next', async () => {
+  test('never delivers a frame from a previous connection', async () => {
     const nets = new SimulatedNets(3)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { late: 1 })
@@ -74,7 +74,7 @@ describe('the liveness plane', () => {
     expect(numbersAt(b, a, 'liveness')).toHaveLength(before)
   })
 
-  test('refuses what is beyond its credit while nothing passes, and tells when it has gone', async () => {
+  test('rejects frames beyond its credit and signals when it drains', async () => {
     const nets = new SimulatedNets(4)
     const [a, b] = await nets.pair()
     const unclog = nets.switch.disturb([a.host], [b.host], { clog: true })
@@ -87,8 +87,8 @@ describe('the liveness plane', () => {
   })
 })
 
-describe('an ordered plane', () => {
-  test('brings all in order through 30 % loss, later than it would have', async () => {
+describe('an ordered channel', () => {
+  test('delivers all frames in order, with delay, despite 30 % loss', async () => {
     const nets = new SimulatedNets(5)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { loss: 0.3 })
@@ -99,7 +99,7 @@ describe('an ordered plane', () => {
     for (const plane of ORDERED) expect(numbersAt(b, a, plane)).toEqual(range(300))
   })
 
-  test('keeps order, brings each once, and all when no connection closed, whatever the schedule', async () => {
+  test('never reorders or duplicates, and loses frames only if the connection closes', async () => {
     const step = fc.oneof(
       {
         weight: 6,
@@ -142,7 +142,7 @@ describe('an ordered plane', () => {
         const [a, b] = await nets.pair()
         a.log.forget(b.host.address)
         let sent = 0
-        // Slow links add up: with more, frames would arrive after the end of the test.
+        // Slowdowns multiply. Cap them so that frames arrive before the test ends.
         let slowness = 1
         for (const each of steps) {
           if (each.do === 'slow' && slowness * each.count > 100) continue
@@ -183,7 +183,7 @@ describe('an ordered plane', () => {
     expect(closed).toBeLessThan(120)
   })
 
-  test('takes as long as the wire is narrow', async () => {
+  test("is limited by the link's bandwidth", async () => {
     const nets = new SimulatedNets(6)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { bytesPerMs: 100 })
@@ -195,8 +195,8 @@ describe('an ordered plane', () => {
   })
 })
 
-describe('the planes of a connection', () => {
-  test('share one way: no liveness frame passes a frame that is slow, or waits to be sent again', async () => {
+describe('the channels of a connection', () => {
+  test('share head-of-line blocking', async () => {
     for (const disturbance of [{ slower: 20_000 }, { cut: true }]) {
       const nets = new SimulatedNets(11)
       const [a, b] = await nets.pair()
@@ -211,7 +211,7 @@ describe('the planes of a connection', () => {
     }
   })
 
-  test('end by their silence if a frame takes too long', async () => {
+  test('time out if a frame takes too long', async () => {
     const nets = new SimulatedNets(12)
     const [a, b] = await nets.pair()
     const mend = nets.switch.disturb([a.host], [b.host], { slower: 600_000 })
@@ -224,8 +224,8 @@ describe('the planes of a connection', () => {
   })
 })
 
-describe('a cut', () => {
-  test('is not noticed when it ends in time, and costs liveness frames only', async () => {
+describe('a partition', () => {
+  test('that is brief keeps the connection and loses only liveness frames', async () => {
     const nets = new SimulatedNets(7)
     const [a, b] = await nets.pair()
     const mend = nets.switch.partition([a.host], [b.host])
@@ -240,31 +240,28 @@ describe('a cut', () => {
     expect(a.log.told).toHaveLength(1)
   })
 
-  test.each(['both ways', 'there', 'back'])(
-    'is noticed on both sides by their silence when it lasts: %s',
-    async way => {
-      const nets = new SimulatedNets(8)
-      const [a, b] = await nets.pair()
-      if (way !== 'back') nets.switch.disturb([a.host], [b.host], { cut: true })
-      if (way !== 'there') nets.switch.disturb([b.host], [a.host], { cut: true })
-      await nets.clock.advanceBy(14_500)
-      expect([a.log.told.length, b.log.told.length]).toEqual([1, 1])
-      await nets.clock.advanceBy(2000)
-      // Where packets still pass, the one that notices first tells the other.
-      const whys = [a.log.told[1], b.log.told[1]].map(line => line?.split(': ')[1])
-      if (way === 'both ways') expect(whys).toEqual(['timeout', 'timeout'])
-      expect(whys.every(why => why === 'timeout' || why === 'reset')).toBe(true)
-      expect(whys).toContain('timeout')
-      // Dials time out, and a connection comes back after the partition.
-      await nets.clock.advanceBy(20_000)
-      expect(new Set(a.log.told.slice(2))).toEqual(new Set([`dial of ${b.host.address} failed: timeout`]))
-      nets.switch.heal()
-      await nets.clock.advanceBy(12_000)
-      expect([a.log.isConnected(b.log.self), b.log.isConnected(a.log.self)]).toEqual([true, true])
-    },
-  )
+  test.each(['both ways', 'there', 'back'])('that lasts disconnects both sides: %s', async way => {
+    const nets = new SimulatedNets(8)
+    const [a, b] = await nets.pair()
+    if (way !== 'back') nets.switch.disturb([a.host], [b.host], { cut: true })
+    if (way !== 'there') nets.switch.disturb([b.host], [a.host], { cut: true })
+    await nets.clock.advanceBy(14_500)
+    expect([a.log.told.length, b.log.told.length]).toEqual([1, 1])
+    await nets.clock.advanceBy(2000)
+    // If one direction still works, the side that times out first notifies the other.
+    const whys = [a.log.told[1], b.log.told[1]].map(line => line?.split(': ')[1])
+    if (way === 'both ways') expect(whys).toEqual(['timeout', 'timeout'])
+    expect(whys.every(why => why === 'timeout' || why === 'reset')).toBe(true)
+    expect(whys).toContain('timeout')
+    // Dials time out, and a connection comes back after the partition.
+    await nets.clock.advanceBy(20_000)
+    expect(new Set(a.log.told.slice(2))).toEqual(new Set([`dial of ${b.host.address} failed: timeout`]))
+    nets.switch.heal()
+    await nets.clock.advanceBy(12_000)
+    expect([a.log.isConnected(b.log.self), b.log.isConnected(a.log.self)]).toEqual([true, true])
+  })
 
-  test('lets frames pass the other way', async () => {
+  test('in one direction lets frames pass in the other', async () => {
     const nets = new SimulatedNets(9)
     const [a, b] = await nets.pair()
     nets.switch.disturb([a.host], [b.host], { cut: true })
@@ -277,7 +274,7 @@ describe('a cut', () => {
   })
 })
 
-test('a clog holds all frames back, and lets them go when it ends', async () => {
+test('a clogged link holds all frames and delivers them when it clears', async () => {
   const nets = new SimulatedNets(10)
   const [a, b] = await nets.pair()
   const unclog = nets.switch.disturb([a.host], [b.host], { clog: true })
@@ -291,7 +288,7 @@ test('a clog holds all frames back, and lets them go when it ends', async () => 
 })
 
 describe('a process that dies', () => {
-  test('is spoken for by its machine when it was killed', async () => {
+  test('has its connections reset if it was killed', async () => {
     const nets = new SimulatedNets(11)
     const [a, b] = await nets.pair()
     b.process.die()
@@ -302,7 +299,7 @@ describe('a process that dies', () => {
     ])
   })
 
-  test('is noticed only by its silence when its power was cut', async () => {
+  test('in a power cut is detected only by timeout', async () => {
     const nets = new SimulatedNets(12)
     const [a, b] = await nets.pair()
     b.process.die(true)
@@ -318,7 +315,7 @@ describe('a process that dies', () => {
     expect(a.log.told.at(-1)).toBe(`dial of ${b.host.address} failed: refused`)
   })
 
-  test('is found out by a reset when its machine is on again before anyone gave up', async () => {
+  test('is detected by a reset if its machine restarts before the timeout', async () => {
     const nets = new SimulatedNets(13)
     const [a, b] = await nets.pair()
     b.process.die(true)
@@ -329,7 +326,7 @@ describe('a process that dies', () => {
     expect(b.log.told).toEqual([`connected ${a.log.self} at undefined`])
   })
 
-  test('says nothing across a cut, and is reset when that is mended in time', async () => {
+  test('behind a partition is detected by a reset after the partition heals', async () => {
     const nets = new SimulatedNets(14)
     const [a, b] = await nets.pair()
     const mend = nets.switch.partition([a.host], [b.host])
@@ -341,7 +338,7 @@ describe('a process that dies', () => {
     expect(a.log.told[1]).toBe(`disconnected ${b.log.self}: reset`)
   })
 
-  test('receives nothing any more, not even frames on their way', async () => {
+  test('receives no more frames, including those in flight', async () => {
     const nets = new SimulatedNets(15, { conditions: WAN })
     const [a, b] = await nets.pair()
     for (const number of range(50))
@@ -357,7 +354,7 @@ describe('a process that dies', () => {
     expect(b.log.told).toEqual([`connected ${a.log.self} at undefined`])
   })
 
-  test('loses, by chance, some of what it had sent last, and never from the middle', async () => {
+  test('may lose its last sent frames, but never earlier ones', async () => {
     const counts = new Set<number>()
     for (const seed of range(40)) {
       const nets = new SimulatedNets(seed, { conditions: WAN })
@@ -373,7 +370,7 @@ describe('a process that dies', () => {
     expect(Math.min(...counts)).toBeLessThan(50)
   })
 
-  test('leaves no half connection when it dies while another connects to it', async () => {
+  test('during a handshake leaves no half-open connection', async () => {
     for (const powerCut of [false, true]) {
       for (const afterMs of range(60)) {
         const nets = new SimulatedNets(afterMs, { conditions: { ...WAN, jitterMs: 0, loss: 0 } })
@@ -391,7 +388,7 @@ describe('a process that dies', () => {
   })
 })
 
-test('a stopped process receives all frames in order when it goes on, and keeps its connections', async () => {
+test('a suspended process keeps its connections and receives all frames in order on resuming', async () => {
   const nets = new SimulatedNets(16)
   const [a, b] = await nets.pair()
   b.process.stop(true)
@@ -408,7 +405,7 @@ test('a stopped process receives all frames in order when it goes on, and keeps 
   expect(a.log.drainedCount(b.log.self, 'replication')).toBe(1)
 })
 
-test('a dial to a process that is stopped times out: the machine answers, the process does not', async () => {
+test('dialling a suspended process times out', async () => {
   const nets = new SimulatedNets(17)
   const [a, b] = [await nets.add(), await nets.add()]
   b.process.stop(true)
@@ -423,7 +420,7 @@ test('a dial to a process that is stopped times out: the machine answers, the pr
   expect(b.log.told).toHaveLength(1)
 })
 
-test('a frame is what it was when it was sent, also if the sender uses the buffer again', async () => {
+test('a sent frame is unaffected by reuse of its buffer', async () => {
   const nets = new SimulatedNets(18)
   const [a, b] = await nets.pair()
   const buffer = frame(1)
@@ -436,7 +433,7 @@ test('a frame is what it was when it was sent, also if the sender uses the buffe
   for (const plane of ['liveness', ...ORDERED] as const) expect(numbersAt(b, a, plane)).toEqual([1])
 })
 
-test('the traffic of a host is counted per plane, over all lives of its process', async () => {
+test('host traffic is counted per channel across process restarts', async () => {
   const nets = new SimulatedNets(19)
   const [a, b] = await nets.pair()
   for (const number of range(10)) send(a, b, 'liveness', number, 100)
@@ -494,7 +491,7 @@ describe('a seed', () => {
     expect(other.trace.hash).not.toBe(first.trace.hash)
   })
 
-  test('ends with each pair connected once, as both sides see it, whatever happened before', async () => {
+  test('always ends with every pair of nodes connected', async () => {
     for (const seed of range(25)) {
       const { nets } = await run(100 + seed)
       for (const one of nets) {

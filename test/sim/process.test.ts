@@ -31,7 +31,7 @@ test('frames reach a process on a busy machine late and in order, also once it i
   expect(told.at(-1)).toBe(`at once ${clock.monotonic() - from}`)
 })
 
-test('a timer that is cancelled while it is late does not fire, and nothing reaches the dead', async () => {
+test('a delayed timer can be cancelled, and a dead process receives nothing', async () => {
   const { clock, process, told } = started()
   process.lag(2000)
   const timer = process.clock.setTimer(100, () => told.push('timer'))
@@ -46,7 +46,7 @@ test('a timer that is cancelled while it is late does not fire, and nothing reac
   expect(told).toEqual(['frame'])
 })
 
-test('late frames for a stopped process wait until it goes on', async () => {
+test('delayed frames wait until a suspended process resumes', async () => {
   const { clock, process, told } = started()
   process.lag(1000)
   process.deliver(() => told.push('a'))
@@ -59,7 +59,7 @@ test('late frames for a stopped process wait until it goes on', async () => {
   expect(told).toEqual(['a', 'b'])
 })
 
-test('a machine that is suspended leaves that out of its monotonic clock and of its timers', async () => {
+test('machine suspension stops the monotonic clock and timers', async () => {
   const { clock, process, told, from } = started()
   const tell = (what: string) => (): void => void told.push(`${what} ${clock.monotonic() - from}`)
   const before = process.clock.monotonic()

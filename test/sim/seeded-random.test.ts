@@ -21,7 +21,7 @@ function reference(state: number[]): () => number {
   }
 }
 
-test('draws what the reference code draws', () => {
+test('SeededRandom matches the xoshiro128** reference implementation', () => {
   const published = reference([1, 2, 3, 4])
   expect([published(), published(), published(), published()]).toEqual([11520, 0, 5927040, 70819200])
   for (const seed of ['0', '7', 'a/b']) {
@@ -31,7 +31,7 @@ test('draws what the reference code draws', () => {
   }
 })
 
-test('the same seed gives the same draws for ever', () => {
+test('the output for a given seed never changes', () => {
   const random = new SeededRandom(7)
   expect([random.uint32(), random.uint32()]).toEqual([3739905783, 4194305725])
   expect(new SeededRandom(7).bytes(6)).toEqual(new Uint8Array([247, 110, 234, 222, 189, 6]))
@@ -48,7 +48,7 @@ test('a fork does not depend on what was drawn before it, nor on other forks', (
   expect(random.fork('disk').bytes(16)).not.toEqual(new SeededRandom(2).fork('disk').bytes(16))
 })
 
-test('neighbouring seeds have nothing in common', () => {
+test('adjacent seeds are uncorrelated', () => {
   // Of 32 bits half differ, give or take; over 1000 pairs the mean is within 16 +- 1.
   let differing = 0
   for (let seed = 0; seed < 1000; seed++) {

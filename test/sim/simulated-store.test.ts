@@ -29,7 +29,7 @@ describe('a simulated disk', () => {
     expect([...kept].sort()).toEqual([2, 3, 4, 5, 6])
   })
 
-  test('brings back the values and keys that a lost write had changed', async () => {
+  test('restores the previous keys and values when a write is lost', async () => {
     const outcomes = new Set<string>()
     for (const seed of seeds.slice(0, 40)) {
       await start(seed)
@@ -42,7 +42,7 @@ describe('a simulated disk', () => {
     expect([...outcomes].sort()).toEqual(['10,10,', '30,,30'])
   })
 
-  test('makes of a write that was under way all or nothing, and never tells the dead store', async () => {
+  test('applies an in-flight write atomically on a crash and never acknowledges it', async () => {
     const outcomes = new Set<string>()
     for (const seed of seeds.slice(0, 60)) {
       await start(seed)
@@ -61,7 +61,7 @@ describe('a simulated disk', () => {
     expect([...outcomes].sort()).toEqual(['', '1,2', '1,2,3,4'])
   })
 
-  test('ignores a store that died: nothing it is asked resolves or changes the disk', async () => {
+  test('ignores calls from a crashed store', async () => {
     const dead = store
     await crashAndOpen()
     let told = false
@@ -116,7 +116,7 @@ describe('a simulated disk', () => {
     expect(torn).toBeGreaterThan(50)
   })
 
-  test('may leave a part of a clear', async () => {
+  test('may apply a clear partially on a crash', async () => {
     const sizes = new Set<number>()
     for (const seed of seeds) {
       await start(seed)
@@ -135,7 +135,7 @@ describe('a simulated disk', () => {
     expect([...sizes].sort()).toEqual([0, 1, 2, 3, 4])
   })
 
-  test('refuses writes while it is full, and again until the store is reopened', async () => {
+  test('rejects writes from when it fills up until the store is reopened', async () => {
     await run(store.write([put(1)], { sync: true }))
     disk.full(true)
     await expect(run(store.write([put(2)], { sync: true }))).rejects.toMatchObject({ code: 'STORE_FULL' })
@@ -149,7 +149,7 @@ describe('a simulated disk', () => {
     expect(found.filter(at => at !== 2)).toEqual([1, 3])
   })
 
-  test('fails for good when a sync fails, with the write done or not', async () => {
+  test('fails permanently after a sync error, whether or not the write was applied', async () => {
     const outcomes = new Set<string>()
     for (const seed of seeds.slice(0, 40)) {
       await start(seed)
@@ -183,7 +183,7 @@ describe('a simulated disk', () => {
     await run(second.open())
   })
 
-  test('does the same twice with the same seed', async () => {
+  test('is deterministic for a given seed', async () => {
     const traces: string[] = []
     for (const _ of [1, 2]) {
       await start(42)

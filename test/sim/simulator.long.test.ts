@@ -1,4 +1,4 @@
-/** The simulator itself: a run follows from its options alone, and one that fails says how to see it again. */
+/** Tests that a simulation depends only on its options, and that a failure prints its replay command. */
 
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -7,7 +7,7 @@ import { runSeed } from '../../sim/world.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
-/** A run of the command line in a process of its own. */
+/** Runs the simulator CLI in a child process. */
 function simulate(...args: string[]): Promise<{ code: number; output: string }> {
   return new Promise(resolve => {
     execFile(process.execPath, ['sim/main.ts', ...args], { cwd: root }, (error, output) =>
@@ -76,7 +76,7 @@ describe('the command line', () => {
     ['--mix', 'none'],
     ['--mutant', 'none'],
     ['--sead', '1'],
-  ])('refuses %s %s', async (...args) => {
+  ])('rejects %s %s', async (...args) => {
     const { code, output } = await simulate(...args)
     expect(code).toBe(2)
     expect(output).toBe('')

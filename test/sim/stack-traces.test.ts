@@ -3,7 +3,7 @@ import { portableStacks } from '../../sim/stack-traces.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { CarillonError } from '../../src/errors.ts'
 
-test('a stack names no folder, ends where the clock drives, and is what it was afterwards', async () => {
+test('portableStacks omits directories and clock frames, and can be undone', async () => {
   const before = { ...Error }
   const restore = portableStacks()
   const clock = new VirtualClock()
@@ -17,7 +17,7 @@ test('a stack names no folder, ends where the clock drives, and is what it was a
   expect({ ...Error }).toEqual(before)
 })
 
-test('a refusal has no frames: a run must not depend on the lines of the source', () => {
+test('a CarillonError has no stack frames, so simulations do not depend on line numbers', () => {
   const restore = portableStacks()
   const { stack } = new CarillonError('NOT_FOUND', 'no such task')
   restore()

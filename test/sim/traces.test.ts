@@ -1,6 +1,6 @@
 /**
- * Sequences of events that broke earlier designs, through the whole engine of one node, as its users and their handlers
- * see them. (test/engine/store has the same sequences for the store alone.)
+ * Runs event sequences that broke earlier designs through a complete single-node engine. test/engine/store runs the
+ * same sequences against the store alone.
  */
 
 import { afterEach, describe, expect, test } from 'vitest'
@@ -23,7 +23,7 @@ async function started(options: Partial<EngineOptions>, seed = 'traces'): Promis
   await bed.start()
 }
 
-/** So many tasks come and go that all segments before are spilled and dropped. */
+/** Runs enough tasks to flush and drop all earlier journal segments. */
 async function pushOut(): Promise<void> {
   for (let i = 0; i < 12; i++) await bed.done(bed.node.schedule({ name: 'quick' }))
   await bed.clock.advanceBy(100)
@@ -38,7 +38,7 @@ describe('trace 10: an id that has completed is created again', () => {
     ['at once', 0, false],
     ['when only the index could know the first one', 0, true],
     ['after the clock went back', -60_000, true],
-  ])('%s: the end of its first life does not swallow it', async (_, jumpMs, far) => {
+  ])("%s: the first generation's completion does not suppress the new task", async (_, jumpMs, far) => {
     await started(SHORT_SEGMENTS)
     const first = await bed.done(bed.node.schedule({ id: 'a', name: 'quick' }))
     await bed.done(first.result())
@@ -62,8 +62,8 @@ describe('trace 10: an id that has completed is created again', () => {
   })
 })
 
-describe('trace 11: the answer was lost, and the request comes again', () => {
-  test('when its task is done and dropped, also over restarts: it is carried out once', async () => {
+describe('trace 11: a request that is repeated after a lost response', () => {
+  test('executes once, even after its task was dropped and the node restarted', async () => {
     await started(SHORT_SEGMENTS)
     const request = new Repeated({ id: 'm.a', isGenerated: true })
     expect(await request.send()).toBe('created')
@@ -82,7 +82,7 @@ describe('trace 11: the answer was lost, and the request comes again', () => {
     expect(await bed.done(bed.node.task('m.a'))).toBeNull()
   })
 
-  test('when its task was cancelled meanwhile: it stays cancelled', async () => {
+  test('does not revive a task that was cancelled meanwhile', async () => {
     await started(SHORT_SEGMENTS)
     const request = new Repeated({ id: 'a', schedule: { kind: 'at', at: bed.clock.now() + 5000 } })
     expect(await request.send()).toBe('created')
@@ -95,7 +95,7 @@ describe('trace 11: the answer was lost, and the request comes again', () => {
     expect(runsOf('a')).toEqual([])
   })
 
-  test('when it is too old to be known: it is refused rather than carried out again', async () => {
+  test('is rejected after the deduplication window', async () => {
     await started(SHORT_SEGMENTS)
     const request = new Repeated({ id: 'm.a', isGenerated: true })
     expect(await request.send()).toBe('created')
@@ -110,7 +110,7 @@ describe('trace 11: the answer was lost, and the request comes again', () => {
   })
 })
 
-describe('trace 22: a record is spilled while the cursor that should find it is open', () => {
+describe('trace 22: a record is flushed while the cursor that should find it is open', () => {
   test.each([1, 2, 3])(
     'every task fires, once and in time, with a horizon of two seconds (%i)',
     async seed => {
@@ -136,14 +136,14 @@ describe('trace 22: a record is spilled while the cursor that should find it is 
       for (const { task, at, scheduledAt } of bed.entered) {
         expect([task, scheduledAt]).toEqual([task, due.get(task)])
         expect(at).toBeGreaterThanOrEqual(scheduledAt)
-        // A call takes a moment, also one for what is due in a millisecond.
+        // Allow for call latency, because some tasks are due within a millisecond.
         expect(at - scheduledAt).toBeLessThanOrEqual(20)
       }
     },
   )
 })
 
-describe('trace 23: a crash between spill and drop', () => {
+describe('trace 23: a crash between flushing and dropping a segment', () => {
   test.each([true, false])('replays no old segment over newer state (power cut: %s)', async powerCut => {
     const outcomes = new Set<boolean>()
     for (let step = 0; step < 120; step++) {
@@ -154,8 +154,8 @@ describe('trace 23: a crash between spill and drop', () => {
       await bed.done(node.schedule({ id: 'cancelled', name: 'quick', after: '10m' }))
       await bed.done(node.cancel('cancelled'))
       await bed.done(node.schedule({ id: 'done', name: 'quick' }).then(task => task.result()))
-      // The end of a run at its old schedule says that it is due in an hour; its new one says in some minutes.
-      // Both are to lie in one segment, which is made to begin at one change or the next.
+      // The run's completion record makes the task due in an hour, but its new schedule makes it due in minutes. Both
+      // records must share a segment, so the test varies where the segment begins.
       if (step % 2 === 1) await bed.done(node.schedule({ id: 'push', name: 'quick', after: '1d' }))
       const anchor = bed.clock.now() + 100
       await bed.done(node.schedule({ id: 'later', name: 'quick', every: '1h', anchor }))
@@ -189,7 +189,7 @@ describe('trace 23: a crash between spill and drop', () => {
 })
 
 describe('trace 24: an fsync error is not retried', () => {
-  test('it ends the engine, and what the disk holds is asked again at the next start', async () => {
+  test("the engine stops, and the next start recovers from the disk's contents", async () => {
     const outcomes = new Set<boolean>()
     for (let seed = 0; seed < 20; seed++) {
       await started(SHORT_SEGMENTS, `sync ${seed}`)
@@ -216,7 +216,7 @@ describe('trace 24: an fsync error is not retried', () => {
   })
 })
 
-/** A schedule call of a client that repeats it byte for byte, each time over a new channel: after a restart too. */
+/** A schedule request that can be resent byte for byte over a new channel, even after a restart. */
 class Repeated {
   readonly #definition: Uint8Array
 
@@ -235,7 +235,7 @@ class Repeated {
     this.#definition = out.take().slice()
   }
 
-  /** The status that it is answered with. */
+  /** Sends the request and returns the response status. */
   async send(): Promise<string | undefined> {
     const { clock } = bed
     const process = new SimulatedProcess(clock, new Trace(clock, {}))

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 
 describe('VirtualClock', () => {
-  test('runs any set of timers in the order of instant, then of asking', async () => {
+  test('fires timers in order of due time, then creation', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fc.integer({ min: 0, max: 20 }), { maxLength: 60 }), async delays => {
         const clock = new VirtualClock()
@@ -22,7 +22,7 @@ describe('VirtualClock', () => {
     )
   })
 
-  test('lets all that follows from an event happen before the next one, however long the chain', async () => {
+  test('drains all microtasks between events', async () => {
     const clock = new VirtualClock()
     const order: string[] = []
     clock.setTimer(1, async () => {
@@ -34,7 +34,7 @@ describe('VirtualClock', () => {
     expect(order).toEqual(['the end of the chain', 'the next event'])
   })
 
-  test('lets what was started before the drive happen before the first event', async () => {
+  test('drains pending microtasks before the first event', async () => {
     const clock = new VirtualClock()
     const order: string[] = []
     clock.defer(() => order.push('event'))
@@ -43,7 +43,7 @@ describe('VirtualClock', () => {
     expect(order).toEqual(['continuation', 'event'])
   })
 
-  test('jumps the wall clock, and neither the monotonic clock nor the timers', async () => {
+  test('jump() moves only the wall clock', async () => {
     const clock = new VirtualClock({ wallMs: 1_000_000 })
     let fired = 0
     clock.setTimer(10, () => fired++)
@@ -53,7 +53,7 @@ describe('VirtualClock', () => {
     expect([clock.now(), clock.monotonic(), fired]).toEqual([500_010, 10, 1])
   })
 
-  test('steps one event at a time, to its instant', async () => {
+  test('step() advances to the next event', async () => {
     const clock = new VirtualClock()
     clock.setTimer(5, () => {})
     clock.setTimer(9, () => {})
@@ -79,7 +79,7 @@ describe('VirtualClock', () => {
     expect([clock.monotonic(), count]).toEqual([45, 4])
   })
 
-  test('fires within the jitter it was given, never before it was asked', async () => {
+  test('applies jitter but never fires a timer before it was set', async () => {
     const random = { float: () => 0, bytes: () => new Uint8Array(0) }
     const clock = new VirtualClock({ jitter: { random, earlyMsMax: 0.8, lateMsMax: 2 } })
     const fired: number[] = []
@@ -89,7 +89,7 @@ describe('VirtualClock', () => {
     expect(fired).toEqual([0, 9.2])
   })
 
-  test('hands on what a callback throws, and goes on after it', async () => {
+  test("propagates a callback's error and stays usable", async () => {
     const clock = new VirtualClock()
     let fired = 0
     clock.setTimer(1, () => {
@@ -101,7 +101,7 @@ describe('VirtualClock', () => {
     expect(fired).toBe(1)
   })
 
-  test('has one driver at a time', async () => {
+  test('rejects concurrent advances', async () => {
     const clock = new VirtualClock()
     const first = clock.advanceBy(1)
     await expect(clock.advanceBy(1)).rejects.toThrow('one driver')

@@ -1,4 +1,4 @@
-/** The example of the guards, run as its reader would. */
+/** Runs the guard example as a separate process. */
 
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { ROOT } from '../architecture/source.ts'
 
-test('a payment, a parcel and a price are right, though an answer is lost and an attempt comes late', async () => {
+test('the guard example stays correct despite a lost response and a stale attempt', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/guard.ts')])
   expect(stdout.trimEnd().split('\n')).toEqual([
     'bank: paid, but the response was lost',

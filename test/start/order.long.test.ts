@@ -1,4 +1,4 @@
-/** The example of an order in steps, run as its reader would. */
+/** Runs the order workflow example as a separate process. */
 
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { ROOT } from '../architecture/source.ts'
 
-test('an order is charged once, though its handler is replaced, and refunded if it can not be shipped', async () => {
+test('the order example charges once across a redeployment and refunds if shipping fails', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/order.ts')])
   expect(stdout.trimEnd().split('\n')).toEqual([
     'charged Ann',

@@ -9,7 +9,7 @@ import { createNode } from '../../src/index.ts'
 import { checkLatencyInSoak } from '../support/latency.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
-/** The main job as its user starts and ends it. Everything here is real, so the tests run side by side. */
+/** Tests the npm start scripts with real processes. The tests use real time, so they run concurrently. */
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const running = new Set<Started>()
@@ -40,7 +40,10 @@ const ONE = [
 ]
 const MESH = ['start', '--', '--http', 'off']
 
-/** A script of npm, in a process group of its own, as a shell starts it. No port: the tests run side by side. */
+/**
+ * Runs an npm script in its own process group, as a shell does. It uses no fixed port because the tests run
+ * concurrently.
+ */
 class Started {
   output = ''
   readonly #npm: ChildProcess
@@ -68,17 +71,17 @@ class Started {
     await eventually(isSaid, `it says ${text}`).catch(() => expect(this.output).toMatch(text))
   }
 
-  /** What Ctrl-C in a terminal does. */
+  /** Signals the whole process group, as Ctrl-C does. */
   signalGroup(signal: NodeJS.Signals): void {
     process.kill(-(this.#npm.pid as number), signal)
   }
 
-  /** What a process manager does. */
+  /** Signals only npm, as a process manager does. */
   signalNpm(signal: NodeJS.Signals): void {
     this.#npm.kill(signal)
   }
 
-  /** Its exit code, once the whole group has let go of its output; and how long that took. */
+  /** Waits until the whole group has closed its output. Returns the exit code and the time waited. */
   async ended(): Promise<{ code: number | null; ms: number }> {
     const from = performance.now()
     await this.#closed
@@ -95,8 +98,8 @@ class Started {
   }
 }
 
-describe.concurrent('one node, as a user starts and ends it', () => {
-  test('runs its crontab and its handlers, says which lines it does not take, and ends after --for', async () => {
+describe.concurrent('the single-node start script', () => {
+  test('runs its crontab and handlers, reports invalid lines and stops after --for', async () => {
     const data = join(parent, 'for')
     const crontab = join(parent, 'two-lines')
     await writeFile(crontab, '* * * * * echo "from the shell"\n61 * * * * echo never\n')
@@ -104,7 +107,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     const node = await createNode({ dataDir: data })
     await node.schedule({ command: 'echo "from the shell"', retry: false })
     await node.close()
-    // The heartbeat is each 3 s by the clock: within three of them, counted from before it is scheduled, there need not be one.
+    // The heartbeat fires every 3 s, but --for also counts startup time, so 3 s would not guarantee a run.
     const started = new Started(ONE, '--crontab', crontab, '--data', data, '--for', '7s')
     expect((await started.ended()).code).toBe(0)
     expect(started.output).toMatch(/one node, data in .*for, started in \d+ ms/)
@@ -121,7 +124,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
   test.each([
     ['Ctrl-C', 'signalGroup', 'SIGINT'],
     ["SIGTERM to npm's own process", 'signalNpm', 'SIGTERM'],
-  ] as const)('%s ends it within seconds, in an orderly way', async (_, send, signal) => {
+  ] as const)('shuts down gracefully on %s', async (_, send, signal) => {
     const data = join(parent, signal)
     const started = new Started(ONE, '--data', data)
     await started.says('heartbeat completed')
@@ -138,7 +141,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     expect((await again.ended()).code).toBe(0)
   })
 
-  test('a second start says what it caught up', async () => {
+  test('reports missed occurrences after a restart', async () => {
     const data = join(parent, 'caught-up')
     const node = await createNode({ dataDir: data })
     const misfire = { kind: 'once', after: '100ms' } as const
@@ -155,7 +158,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     expect(started.output).toContain('kept from the last start: 1 task')
   })
 
-  test('a directory that is in use is said in one line', async () => {
+  test('reports a data directory in use in one line', async () => {
     const data = join(parent, 'in-use')
     const node = await createNode({ dataDir: data })
     const second = new Started(ONE, '--data', data)
@@ -166,9 +169,9 @@ describe.concurrent('one node, as a user starts and ends it', () => {
   })
 })
 
-// One after the other: each takes the ports that are free.
+// These tests run sequentially because they compete for free ports.
 describe('npm start', () => {
-  test('runs three nodes; one that is killed is told of, and comes back', async () => {
+  test('runs three nodes, and reports and restarts a killed node', async () => {
     const started = new Started(MESH, '--data', join(parent, 'mesh'))
     await started.says(/started a three-node mesh, data in .*mesh/)
     // The lines may come one by one.
@@ -195,7 +198,7 @@ describe('npm start', () => {
     for (const pid of pids) expect(() => process.kill(pid, 0)).toThrow()
   })
 
-  test('ends its nodes after --for, and keeps what is scheduled', async () => {
+  test('stops its nodes after --for and keeps scheduled tasks', async () => {
     const data = join(parent, 'mesh-for')
     const first = new Started(MESH, '--data', data, '--for', '1s')
     expect((await first.ended()).code).toBe(0)
@@ -204,7 +207,7 @@ describe('npm start', () => {
     expect(second.output).toMatch(/loaded from disk: \d+ tasks/)
   })
 
-  test('ends its nodes when it is killed itself', async () => {
+  test('stops its nodes when it is killed', async () => {
     const started = new Started(MESH, '--data', join(parent, 'mesh-orphans'))
     await started.says(/Each task is replicated to all three/)
     const pids = [...started.output.matchAll(/node \d {2}process (\d+)/g)].map(([, pid]) => Number(pid))
@@ -219,7 +222,7 @@ describe('npm start', () => {
     await expect.poll(() => pids.filter(isAlive)).toEqual([])
   })
 
-  test('says what is wrong with its arguments', async () => {
+  test('prints usage for invalid arguments', async () => {
     const started = new Started(MESH, '--nodes', '5')
     expect((await started.ended()).code).not.toBe(0)
     expect(started.output).toMatch(/Unknown option '--nodes'[\s\S]*Usage: npm start -- /)

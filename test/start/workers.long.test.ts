@@ -1,4 +1,4 @@
-/** The examples of handlers in each place, run as their reader would. */
+/** Runs the worker example as a separate process. */
 
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { ROOT } from '../architecture/source.ts'
 
-test('the same file runs here, in a thread and in a process, and a service checks who asks', async () => {
+test('the worker example runs handlers inline, in a thread, in a process and at an HTTP service', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/workers/main.ts')])
   expect(stdout.trimEnd().split('\n')).toEqual([
     'here: 9592 primes, on the main thread: true',

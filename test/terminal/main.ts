@@ -1,10 +1,11 @@
 /**
- * `node test/terminal/main.ts`: every command of the sessions in the README and under docs, typed into a real terminal
- * (bash under tmux) as it stands there, and what it printed compared with what the page says; each page begins in an
- * empty folder. The package is the packed one, installed as a user installs it. Needs tmux (`apt-get install tmux`).
+ * Types every terminal session of the README and docs into a real terminal (bash under tmux) and compares the output
+ * with the page. Each page starts in an empty directory, with the packed package installed.
  *
- * A `carillon up` stays, in a terminal of its own, until the next one or the end of its page; then Ctrl-C ends it.
- * To check only some pages, pass their paths as arguments.
+ * A `carillon up` keeps running in its own terminal until the next `carillon up` or the end of the page. It is then
+ * stopped with Ctrl-C.
+ *
+ * Run with `node test/terminal/main.ts`, optionally followed by page paths. Needs tmux (`apt-get install tmux`).
  */
 
 import { execFile } from 'node:child_process'
@@ -18,7 +19,7 @@ import { difference, filesOf, kindsOf, type Step, stepsOf } from './transcript.t
 
 const run = promisify(execFile)
 const ROOT = join(import.meta.dirname, '..', '..')
-/** Not typed here, and why. */
+/** Commands that this test skips, with the reason. */
 const ELSEWHERE: ReadonlyArray<readonly [command: RegExp, why: string]> = [
   [/^npm start$/, 'test/start runs it'],
 ]
@@ -95,7 +96,7 @@ async function typeAll(
 
 function compare(page: string, step: Step, printed: readonly string[]): void {
   compared++
-  // What is due next stands first: that depends on the time of day.
+  // `ls` sorts by due time, so its order depends on the time of day.
   const isByTime = /^carillon ls\b/.test(step.command)
   const [expected, got] = [step.printed, withoutNpm(step, printed)].map(lines =>
     isByTime ? [...lines].sort((a, b) => (kindsOf(a) < kindsOf(b) ? -1 : 1)) : lines,
@@ -104,7 +105,7 @@ function compare(page: string, step: Step, printed: readonly string[]): void {
   if (why !== undefined) failures.push(`${page}:${step.line} ${step.command}: ${why}`)
 }
 
-/** npm says first what it runs; nobody writes that into a page. */
+/** Removes npm's script banner, which the docs omit. */
 function withoutNpm({ command }: Step, printed: readonly string[]): readonly string[] {
   return command.startsWith('npm ') ? printed.filter(line => line !== '' && !line.startsWith('> ')) : printed
 }

@@ -1,4 +1,4 @@
-/** A real terminal: bash under a tmux server of its own, typed into as a person does, and read as one sees it. */
+/** Drives a real terminal, bash under a private tmux server, by sending keys and reading the screen. */
 
 import { execFile, execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -19,7 +19,7 @@ export interface TerminalOptions {
 export class Terminal {
   readonly #socket: string
   readonly #window: string
-  /** Lines of the screen, and above it, that were there before the command at hand. */
+  /** Number of screen and scrollback lines before the current command. */
   #seen = 0
 
   private constructor(socket: string, window: string) {
@@ -39,8 +39,8 @@ export class Terminal {
   static async open(name: string, { folder, scratch, environment }: TerminalOptions): Promise<Terminal> {
     const socket = join(scratch, `tmux-${name}`)
     const rc = join(scratch, `bashrc-${name}`)
-    // In the shell's own file, as a machine's profile may set some of them anew. The shell tells each time that it
-    // waits for the next command.
+    // Set the variables in the shell's rc file, because the system profile may override them. The shell signals each
+    // time it is ready for a command.
     const variables = Object.entries(environment).map(([key, value]) => `export ${key}='${value}'\n`)
     writeFileSync(
       rc,
@@ -84,7 +84,7 @@ export class Terminal {
     return printed.slice(0, -1)
   }
 
-  /** Types a command that stays. */
+  /** Types a long-running command without waiting for it. */
   async start(command: string): Promise<void> {
     this.#seen = (await this.#lines()).length - 1
     for (const line of command.split('\n')) {
@@ -94,7 +94,7 @@ export class Terminal {
     this.#seen += command.split('\n').length
   }
 
-  /** What it has printed so far, since the command was typed. */
+  /** Returns the output of the current command so far. */
   async printed(): Promise<string[]> {
     return (await this.#lines()).slice(this.#seen)
   }
@@ -109,7 +109,7 @@ export class Terminal {
     }
   }
 
-  /** Ctrl-C; resolves when the shell has its terminal back, with all that was printed since the command. */
+  /** Sends Ctrl-C, waits for the prompt and returns the command's output. */
   async interrupt(limitMs: number): Promise<string[]> {
     await this.#tmux('send-keys', '-t', this.#window, 'C-c')
     await this.#ready(limitMs)
@@ -130,7 +130,7 @@ export class Terminal {
     }
   }
 
-  /** Wrapped lines joined; the empty rest of the screen left out. */
+  /** Returns the screen with wrapped lines joined and trailing blank lines removed. */
   async #lines(): Promise<string[]> {
     const { stdout } = await this.#tmux('capture-pane', '-p', '-J', '-S', '-', '-t', this.#window)
     const lines = stdout.split('\n').map(line => line.trimEnd())

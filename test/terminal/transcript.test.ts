@@ -19,14 +19,14 @@ scheduled
 \`\`\`
 `
 
-test('a console block is what is typed and what is printed, with the lines of the page', () => {
+test('a console block is parsed into commands, output and line numbers', () => {
   expect(stepsOf(PAGE)).toEqual([
     { line: 10, command: 'carillon ls', printed: ['ID  NAME', '...'] },
     { line: 13, command: 'carillon schedule hello \\\n  --after 10m', printed: ['scheduled'] },
   ])
 })
 
-test('a block that names a file in its first line is that file', () => {
+test('a block whose first line names a file is extracted as that file', () => {
   expect(filesOf(PAGE)).toEqual([
     { name: 'handlers.ts', text: "// handlers.ts\nexport const hello = () => 'hi'\n" },
   ])
@@ -36,7 +36,7 @@ test('a session has to begin with a command', () => {
   expect(() => stepsOf('```console\nhello\n```')).toThrow('line 2: a session begins with "$ "')
 })
 
-test('what differs from run to run is compared by its kind', () => {
+test('variable output is replaced by placeholders', () => {
   expect(kindsOf('started in 209 ms,  process 77')).toBe('started in <duration>, process <pid>')
   expect(kindsOf('0mi82x3k1000_000abcdef  in 3h 12m')).toBe('<id> in <duration>')
   expect(kindsOf('2026-11-27 09:00:00 +01:00 12.5 KiB')).toBe('<instant> <size>')
@@ -56,7 +56,7 @@ test.each([
   [['a', '...', 'c'], ['a', 'b'], false],
   [['late by ...'], ['early by 3'], false],
   [['completed'], ['failed'], false],
-] as const)('%j beside %j: %s', (expected, printed, same) => {
+] as const)('%j matches %j: %s', (expected, printed, same) => {
   expect(difference(expected, printed) === undefined).toBe(same)
 })
 

@@ -1,15 +1,15 @@
 /**
- * The terminal sessions of a page, and whether a real terminal says the same. A session is a `console` block: lines that
- * begin with `$ ` are typed (`> ` goes on with the one before), what follows is what was printed. A line `...` stands
- * for any lines, `...` at a line's end for its rest.
+ * Parses the terminal sessions of a docs page and compares them with real output. A session is a `console` block. A
+ * line that starts with `$ ` is a command, `> ` continues the command, and other lines are output. A `...` line matches
+ * any lines, and a trailing `...` matches the rest of its line.
  *
- * What differs from run to run is compared by its kind only: times, durations, sizes, process ids, ids that the library
- * makes, hashes. Everything else has to be the same, and in the same order, but for what is due next: which comes first
- * depends on the time of day. Columns may be wider or narrower.
+ * Times, durations, sizes, process ids, generated ids and hashes are replaced by placeholders, and column widths are
+ * ignored. All other text must match in order, except for lines sorted by due time, whose order depends on the time of
+ * day.
  */
 
 export interface Step {
-  /** Line of the page, from 1. */
+  /** 1-based line number in the page. */
   readonly line: number
   readonly command: string
   readonly printed: readonly string[]
@@ -23,7 +23,7 @@ export interface ShownFile {
 
 interface Block {
   readonly language: string
-  /** Line of its first line of content, from 1. */
+  /** 1-based line number of the block's first content line. */
   readonly line: number
   readonly lines: readonly string[]
 }
@@ -71,7 +71,7 @@ function stepsOfBlock({ line, lines }: Block): Step[] {
   return steps
 }
 
-/** Undefined if it is the same, else a sentence with the two lines that differ. */
+/** Describes the first mismatch, or returns undefined if the output matches. */
 export function difference(expected: readonly string[], printed: readonly string[]): string | undefined {
   const wanted = trimmed(expected)
   const got = trimmed(printed)
@@ -103,7 +103,7 @@ function trimmed(lines: readonly string[]): string[] {
   return inAnyOrder(all, /^ *\d{4}-\d\d-\d\d \d\d:\d\d +in /)
 }
 
-/** Lines of a kind that follow on each other, sorted by what is compared of them. */
+/** Sorts each group of consecutive lines that match `kind` by their normalized text. */
 function inAnyOrder(lines: readonly string[], kind: RegExp): string[] {
   const all = [...lines]
   for (let from = 0; from < all.length; from++) {
@@ -117,7 +117,7 @@ function inAnyOrder(lines: readonly string[], kind: RegExp): string[] {
   return all
 }
 
-/** In this order: what is part of a longer thing comes after it. */
+/** Placeholder patterns. A longer pattern must precede any pattern that matches a part of it. */
 const KINDS: readonly (readonly [pattern: RegExp, kind: string])[] = [
   [/\b\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z| ?[+-]\d\d:\d\d)?/g, '<instant>'],
   [/\b\d{4}-\d\d-\d\d\b/g, '<date>'],

@@ -33,7 +33,7 @@ test('a webhook gets the message as JSON', async () => {
   expect(got).toMatchObject([{ text: 'a "quoted"\ntext', kind: 'failed', alert: 'ops' }])
 })
 
-test('a chat shows what users wrote, and neither calls anybody nor links for it', async () => {
+test('user text is escaped so that it cannot create chat mentions or links', async () => {
   const { url, got } = await webhook(200)
   const text = 'a < b && <!channel> <https://a.example|here> &lt;'
   await deliverAlert({ url }, message(text), false)
@@ -41,7 +41,7 @@ test('a chat shows what users wrote, and neither calls anybody nor links for it'
   expect(got).toMatchObject([{ text: shown, plain: text }])
 })
 
-test('a refusal and a redirect are failures, and their errors do not tell the path', async () => {
+test('error responses and redirects fail without revealing the webhook path', async () => {
   for (const [status, headers] of [
     [500, {}],
     [302, { location: 'http://127.0.0.1:1/' }],
@@ -54,7 +54,7 @@ test('a refusal and a redirect are failures, and their errors do not tell the pa
   }
 })
 
-test('a command gets texts of users in its environment, and its shell does not read them', async () => {
+test('an alert command receives user text in its environment, without shell expansion', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'carillon-alert-'))
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
   const command = `printf %s "$CARILLON_ALERT_TEXT" > '${dir}/out'`

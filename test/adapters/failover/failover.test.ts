@@ -1,4 +1,4 @@
-/** Which slots are taken over, and by whom (the rest needs real processes: test/node/failover.long.test.ts). */
+/** Tests which slots are taken over, and by which node. See test/node/failover.long.test.ts for real processes. */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import { Failover, isLeft, rankOf } from '../../../src/adapters/failover/failover.ts'
@@ -16,7 +16,7 @@ function held(changes: Partial<HeldSlot> = {}): HeldSlot {
 const STEADY = { isSteady: true, isAway: true, wasHeard: true }
 const LIVE = { ...STEADY, isAway: false }
 
-test('a place is left when it was released, or its process has ended on this machine', () => {
+test('a slot is abandoned if it was released or its local process has exited', () => {
   const unsure = { isSteady: false, isAway: false, wasHeard: false }
   expect(isLeft(undefined, unsure)).toBe(true)
   expect(isLeft(held(), STEADY)).toBe(false)
@@ -27,29 +27,29 @@ test('a place is left when it was released, or its process has ended on this mac
   )
 })
 
-test('a place on another machine is left when its lease is not renewed while this node renews its own', () => {
+test("a remote slot is abandoned if its lease renewals stop while this node's renewals succeed", () => {
   expect(isLeft(held({ silentMs: 2000 }), STEADY)).toBe(true)
   expect(isLeft(held({ isOver: true, silentMs: 6000 }), STEADY)).toBe(true)
-  // The database was away until a moment ago: nobody could renew a lease.
+  // The database was unreachable until just now, so no node could renew its lease.
   expect(isLeft(held({ isOver: true, silentMs: 6000 }), { ...STEADY, isSteady: false })).toBe(false)
 })
 
-test('a node that others hear by TCP keeps its place while it is cut off from the database', () => {
+test('a node that is reachable by TCP keeps its slot while it cannot reach the database', () => {
   expect(isLeft(held({ isOver: true, silentMs: 60_000 }), LIVE)).toBe(false)
 })
 
-test('a node that talks through the database has a whole lease, and no more', () => {
+test('a node that communicates through the database keeps its slot until its lease expires', () => {
   const addresses = ['database:1']
   expect(isLeft(held({ addresses, silentMs: 4000 }), STEADY)).toBe(false)
   expect(isLeft(held({ addresses, silentMs: 6000, isOver: true }), LIVE)).toBe(true)
 })
 
-test('a node that has no address yet has a whole lease for its start', () => {
+test('a starting node without an address keeps its slot until its lease expires', () => {
   expect(isLeft(held({ addresses: [], silentMs: 2000 }), STEADY)).toBe(false)
   expect(isLeft(held({ addresses: [], silentMs: 6000, isOver: true }), STEADY)).toBe(true)
 })
 
-test('the process with the fewest places comes first, and of as many the one with the lowest', () => {
+test('takeover candidates are ranked by fewest slots, then by lowest slot number', () => {
   const by = (machine: string): Holder => ({ ...ELSEWHERE, machine })
   const slots = (...holders: Array<Holder | undefined>): KnownSlot[] =>
     holders.map((holder, i) => ({
@@ -63,7 +63,7 @@ test('the process with the fewest places comes first, and of as many the one wit
   expect(ranks(slots(by('a'), by('a'), by('c'), by('b')))).toEqual([2, 1, 0])
 })
 
-describe('a node in place 1, beside one in place 2', () => {
+describe('a node in slot 1 with a peer in slot 2', () => {
   let slots: KnownSlot[]
   let taken: number[]
   let stopped: number[]
@@ -115,7 +115,7 @@ describe('a node in place 1, beside one in place 2', () => {
     await vi.advanceTimersByTimeAsync(forMs)
   }
 
-  test('goes on within moments for one that has closed, without a word, and ends when an instance asks', async () => {
+  test('silently takes over a released slot and returns it on request', async () => {
     state = 'away'
     failover.viewChanged()
     await vi.advanceTimersByTimeAsync(50)
@@ -125,12 +125,12 @@ describe('a node in place 1, beside one in place 2', () => {
     expect(stopped).toEqual([2])
   })
 
-  test('says that one has died', async () => {
+  test('takes over from a crashed peer and logs the crash', async () => {
     await shown(known(2, 5, { held: held({ addresses: ['database:2'], isOver: true }) }), 500)
     expect([taken, lines]).toEqual([[2], [expect.stringContaining('stopped without a graceful shutdown')]])
   })
 
-  test('gives a holder that it has not heard yet a whole lease, and one that has gone away less', async () => {
+  test('waits longer for a holder that was never reachable than for one that became unreachable', async () => {
     state = 'away'
     await shown(known(2, 6, { held: held({ token: 'next', silentMs: 3000 }) }), 1000)
     expect(taken).toEqual([])
@@ -141,14 +141,14 @@ describe('a node in place 1, beside one in place 2', () => {
     expect(taken).toEqual([2])
   })
 
-  test('leaves a place to the instance that has asked for it, unless that does not come', async () => {
+  test('leaves a requested slot to the requester until a timeout', async () => {
     await shown(known(2, 5, { held: undefined, isAwaited: true }), 1400)
     expect(taken).toEqual([])
     await vi.advanceTimersByTimeAsync(200)
     expect(taken).toEqual([2])
   })
 
-  test('leaves a place of an older copy of the database to its holder, and never takes its own', async () => {
+  test('delays takeover after a database rollback and never takes over its own slot', async () => {
     await shown(known(1, 4, { held: undefined }), 0)
     await shown(known(2, 4, { held: undefined }), 9000)
     expect(taken).toEqual([])

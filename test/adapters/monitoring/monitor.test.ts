@@ -26,7 +26,7 @@ test('health needs no token, and metrics do', async () => {
   expect([right.status, await right.text()]).toEqual([200, 'runs 1\n'])
 })
 
-test('the user may open the metrics to anybody', async () => {
+test('metrics are public if no token is configured', async () => {
   const url = await startMonitor(
     { missing: () => undefined, metrics: async () => ({ type: 'text/plain', text: 'runs 1\n' }) },
     { host: '127.0.0.1', port: 0, token: undefined },
@@ -34,7 +34,7 @@ test('the user may open the metrics to anybody', async () => {
   expect((await fetch(`${url}/metrics`)).status).toBe(200)
 })
 
-test('a node that takes no work is not ready, but healthy, and says why to its owner only', async () => {
+test('a node that is not ready is still healthy, and reveals the reason only with a token', async () => {
   const url = await started({ missing: () => 'node 10.0.0.7 is away' })
   expect((await fetch(`${url}/healthz`)).status).toBe(200)
   const probe = await fetch(`${url}/readyz`)
@@ -42,7 +42,7 @@ test('a node that takes no work is not ready, but healthy, and says why to its o
   expect(await (await fetch(`${url}/readyz`, asOwner)).text()).toContain('10.0.0.7')
 })
 
-test('other paths and methods are refused, and HEAD is answered without a body', async () => {
+test('unknown paths and methods are rejected, and HEAD returns no body', async () => {
   const url = await started()
   expect((await fetch(`${url}/v1/tasks`)).status).toBe(404)
   expect((await fetch(`${url}/healthz`, { method: 'POST', body: 'x' })).status).toBe(405)
@@ -50,13 +50,13 @@ test('other paths and methods are refused, and HEAD is answered without a body',
   expect([head.status, await head.text()]).toEqual([200, ''])
 })
 
-test('a fault of the metrics is answered, and the next request too', async () => {
+test('a metrics error returns 500 and the server keeps running', async () => {
   const url = await started({ metrics: () => Promise.reject(new Error('broken')) })
   expect((await fetch(`${url}/metrics`, asOwner)).status).toBe(500)
   expect((await fetch(`${url}/healthz`)).status).toBe(200)
 })
 
-test('what is no HTTP does not end the monitor', async () => {
+test('the server survives non-HTTP input', async () => {
   const url = await started()
   const socket = connect(Number(new URL(url).port), '127.0.0.1')
   socket.on('error', () => undefined)
@@ -68,7 +68,7 @@ test('what is no HTTP does not end the monitor', async () => {
   expect((await fetch(`${url}/healthz`)).status).toBe(200)
 })
 
-test('a port that is taken is told with what to do', async () => {
+test('a port conflict fails with LISTEN_FAILED and a remedy', async () => {
   const url = await started()
   const port = Number(new URL(url).port)
   const again = startMonitor(

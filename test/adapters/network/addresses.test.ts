@@ -24,7 +24,7 @@ test.each<[string, RegExp]>([
   ['10.0.0.2:99999', /host and port, like/],
   ['', /host and port, like/],
   ['x '.repeat(1_000_000), /^.{0,350}$/],
-])('%.30s is refused with what is allowed', (text, message) => {
+])('%.30s is rejected with an explanation', (text, message) => {
   try {
     parseAddress(text, 'listen')
   } catch (error) {

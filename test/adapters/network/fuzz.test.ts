@@ -1,4 +1,4 @@
-/** Any bytes from strangers and broken peers cost bounded memory, and end in CorruptBytes or INVALID. */
+/** Fuzzes the network decoders. Malformed input must use bounded memory and fail with CorruptBytes or INVALID. */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -52,7 +52,7 @@ function dataFrame(body: Uint8Array): Uint8Array {
   return frame
 }
 
-/** The same bytes, cut at the given places. */
+/** Splits the bytes at the given offsets. */
 function cutAt(bytes: Uint8Array, places: readonly number[]): Uint8Array[] {
   const ends = [...new Set(places.map(place => place % (bytes.length + 1)))].toSorted((a, b) => a - b)
   return [...ends, bytes.length].map((end, i) => bytes.slice(i === 0 ? 0 : ends[i - 1], end))
@@ -67,7 +67,7 @@ const frame = fc.oneof(
 const places = fc.array(fc.nat(), { maxLength: 20 })
 
 describe('frames', () => {
-  test('arrive whole and in order, however the stream is cut', () => {
+  test('arrive complete and in order however the stream is split', () => {
     fc.assert(
       fc.property(fc.array(frame, { maxLength: 12 }), places, (frames, cuts) => {
         const stream = Buffer.concat(frames.map(({ bytes }) => bytes))
@@ -76,7 +76,7 @@ describe('frames', () => {
     )
   })
 
-  test('that are none are told from frames at the same byte, however they are cut, and nothing else is thrown', () => {
+  test('followed by garbage decode identically for any split and throw only CorruptBytes', () => {
     fc.assert(
       fc.property(
         fc.array(frame, { maxLength: 4 }),
@@ -92,7 +92,7 @@ describe('frames', () => {
     )
   })
 
-  test('that announce more than is taken are refused by their head, before anything is kept for them', () => {
+  test('above the size limit are rejected from the header alone', () => {
     fc.assert(
       fc.property(fc.integer({ min: BYTES_MAX + 1, max: 2 ** 32 - 1 }), length => {
         const head = new Uint8Array(FRAME_HEAD_BYTES)
@@ -102,7 +102,7 @@ describe('frames', () => {
     )
   })
 
-  test('with one byte of the head changed are refused, or are another frame of allowed length', () => {
+  test('with a corrupt header byte never decode as the original frame', () => {
     fc.assert(
       fc.property(body, fc.nat(FRAME_HEAD_BYTES - 1), fc.integer({ min: 1, max: 255 }), (bytes, at, flip) => {
         const stream = dataFrame(bytes)
@@ -136,10 +136,10 @@ const message: fc.Arbitrary<Exclude<AdmissionMessage, { type: 'foreign' }>> = fc
   fc.record({ type: fc.constant('verdict' as const), isTaken: fc.boolean() }),
 )
 
-/** Before each message, on the wire. */
+/** Size of the length prefix of each message. */
 const LENGTH_BYTES = 2
 
-/** Bytes of either kind of array are the same bytes. */
+/** Converts byte arrays to hex so that Buffer and Uint8Array compare equal. */
 function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
   if (Array.isArray(value)) return value.map(plain)
@@ -148,7 +148,7 @@ function plain(value: unknown): unknown {
 }
 
 describe('admission', () => {
-  test('messages come back as they were, and none is longer than is taken', () => {
+  test('messages round-trip and stay within the size limit', () => {
     fc.assert(
       fc.property(message, each => {
         const bytes = encodeAdmission(each)
@@ -158,7 +158,7 @@ describe('admission', () => {
     )
   })
 
-  test('anything else is CorruptBytes, or some message', () => {
+  test('corrupt input either decodes or throws CorruptBytes', () => {
     const mangled = fc
       .tuple(message, fc.nat(), fc.integer({ min: 1, max: 255 }), fc.nat())
       .map(([each, at, flip, end]) => {
@@ -194,7 +194,7 @@ describe('join tokens', () => {
     ),
   })
 
-  test('come back as they were written', () => {
+  test('round-trip through their text form', () => {
     fc.assert(
       fc.property(good, each => {
         expect(plain(readToken(writeToken(each)))).toEqual(plain(each))
@@ -202,7 +202,7 @@ describe('join tokens', () => {
     )
   })
 
-  test('cut short or made up are INVALID, and nothing else is thrown', () => {
+  test('are rejected with INVALID if truncated or malformed', () => {
     const cut = fc.tuple(good, fc.nat()).map(([each, at]) => {
       const text = writeToken(each)
       return text.slice(0, at % text.length)

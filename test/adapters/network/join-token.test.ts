@@ -21,7 +21,7 @@ const token: JoinToken = {
   key: tokenKey(keys.keys[0]!, claim.id, claim.expiresAt),
 }
 
-/** Two ends of a stream. It breaks in place of the message that the issuer sends as its `breaksAt`th. */
+/** Returns both ends of a stream that breaks when the issuer sends message number `breaksAt`. */
 function streams(breaksAt: number): [ByteStream, ByteStream] {
   type End = ByteStream & { events?: Parameters<ByteStream['listen']>[0] }
   const ends: End[] = []
@@ -58,7 +58,7 @@ async function join(used: UsedTokens, joiner: string, breaksAt = 99): Promise<Ad
   return outcome
 }
 
-test('a node whose connection broke before the secrets came may use its token again, also after a restart of the issuer; no other may', async () => {
+test('only the same node can reuse a token after an interrupted join, even if the issuer restarts', async () => {
   let saved: Parameters<NonNullable<ConstructorParameters<typeof UsedTokens>[0]>['save']>[0] = []
   const store = {
     load: async () => saved,
@@ -77,7 +77,7 @@ test('a node whose connection broke before the secrets came may use its token ag
   }
 })
 
-test('a token that an earlier version has noted as used stays so for everybody', async () => {
+test('a token that an older version marked as used is rejected', async () => {
   const id = Buffer.from(claim.id).toString('hex')
   const used = new UsedTokens({ load: async () => [{ ...claim, id }], save: async () => {} })
   await used.load(NOW)

@@ -1,4 +1,7 @@
-/** MdnsLan over a link of the test's own and a virtual clock. Real packets: multicast.test.ts, and test/node/lan.long.test.ts. */
+/**
+ * Tests MdnsLan with a fake link and a virtual clock. For real packets, see multicast.test.ts and
+ * test/node/lan.long.test.ts.
+ */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -23,7 +26,7 @@ class Link {
   readonly #all = new Map<string, MulticastEvents>()
   readonly #random = new SeededRandom('lan')
 
-  /** A machine with that address. Null: it can't be dialled. */
+  /** Adds a machine. If `listensAt` is null, the machine accepts no connections. */
   add(host: string, name = 'night', listensAt: Endpoint | null = { host: ANY, port: 7400 }): MdnsLan {
     const lan = new MdnsLan(
       {
@@ -68,7 +71,7 @@ class Link {
   }
 }
 
-/** An answer as a member of the mesh gives it, for an instance of that number. */
+/** Builds the mDNS response of the mesh member with the given instance number. */
 function answerOf(instance: number, port: unknown, ttl: unknown = 75, name = 'night'): object {
   const service = `${instance.toString(16).padStart(16, '0')}._carillon._tcp.local`
   return {
@@ -81,7 +84,7 @@ function isPort(port: unknown): boolean {
   return Number.isInteger(port) && (port as number) > 0 && (port as number) < 65_536
 }
 
-test('members find each other, and none of another mesh', async () => {
+test('members discover each other and ignore other meshes', async () => {
   const link = new Link()
   const night = [link.add('10.0.0.1'), link.add('10.0.0.2')] as const
   const day = link.add('10.0.0.3', 'day')
@@ -94,7 +97,7 @@ test('members find each other, and none of another mesh', async () => {
   expect(await link.found(day)).toEqual([])
 })
 
-test('the first find waits for an answer, and says whether others may come', async () => {
+test('the first find() waits for a response and reports whether discovery is complete', async () => {
   const link = new Link()
   const lan = link.add('10.0.0.1')
   let found: unknown
@@ -114,7 +117,7 @@ test('the first find waits for an answer, and says whether others may come', asy
   expect(await nobody).toEqual({ endpoints: [], isWhole: true })
 })
 
-test('a node that says goodbye is forgotten at once, a silent one after a while, and one that goes on is not', async () => {
+test('stopped nodes are removed immediately, silent nodes expire, and live nodes stay listed', async () => {
   const link = new Link()
   const lan = link.add('10.0.0.1')
   const leaves = link.add('10.0.0.2')
@@ -132,7 +135,7 @@ test('a node that says goodbye is forgotten at once, a silent one after a while,
   expect(await link.found(lan)).toContain('10.0.0.4:7400')
 })
 
-test('an answer has the port, and of the mesh only a hash of its name', async () => {
+test('a response does not reveal the mesh name', async () => {
   const link = new Link()
   link.add('10.0.0.1', 'a name that is private')
   await link.run(30_000)
@@ -144,7 +147,7 @@ test('an answer has the port, and of the mesh only a hash of its name', async ()
   for (const name of names) expect(name).toMatch(/^[0-9a-f]{16,32}\.(?:_sub\.)?(?:_carillon\._tcp\.)?local$/)
 })
 
-test('a node that cannot be dialled, or not over that interface, is not found, and finds others', async () => {
+test('a node that does not listen on the interface discovers others but is not advertised', async () => {
   const link = new Link()
   const client = link.add('10.0.0.1', 'night', null)
   const inner = link.add('10.0.0.2', 'night', { host: '127.0.0.1', port: 7400 })
@@ -154,7 +157,7 @@ test('a node that cannot be dialled, or not over that interface, is not found, a
   for (const lan of [client, inner]) expect(await link.found(lan)).toEqual(['10.0.0.3:7401', '10.0.0.4:7402'])
 })
 
-test('a flood of answers takes bounded places, of each host fewer, and no host but its own', async () => {
+test('discovered endpoints are capped per host and in total', async () => {
   const link = new Link()
   const lan = link.add('10.0.0.1')
   link.add('10.0.0.2')
@@ -170,7 +173,7 @@ test('a flood of answers takes bounded places, of each host fewer, and no host b
   expect(await link.found(lan)).toEqual(['10.0.0.2:7400'])
 })
 
-test('a flood of questions has two answers a second', async () => {
+test('responses to a query flood are limited to two per second', async () => {
   const link = new Link()
   link.add('10.0.0.1')
   await link.run(15_000)
@@ -212,7 +215,7 @@ test('malformed queries and answers are ignored', async () => {
   expect(await link.found(lan)).toEqual(['10.0.0.2:7400'])
 })
 
-test('an interface that does not work is told in a line that says what to do', () => {
+test('an interface failure is logged with a remedy', () => {
   const link = new Link()
   link.add('10.0.0.1')
   return link.run(1).then(() => {
@@ -224,7 +227,7 @@ test('an interface that does not work is told in a line that says what to do', (
   })
 })
 
-test('after its end nothing is sent, and waiting calls return', async () => {
+test('stop() ends all sending and resolves pending calls', async () => {
   const link = new Link()
   const lan = link.add('10.0.0.1')
   const waits = lan.find()

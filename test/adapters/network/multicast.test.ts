@@ -61,7 +61,7 @@ test('a datagram reaches the others on the interface, with the address of its se
   expect([a.responses.length, a.failures, b.failures]).toEqual([length, [], []])
 })
 
-test('packets that are none are dropped, and those of another port no answers', async () => {
+test('malformed packets and responses from other ports are dropped', async () => {
   const port = await freeUdpPort()
   const [a, b] = [listen(port), listen(port)]
   await eventually(() => {
@@ -89,9 +89,9 @@ test('packets that are none are dropped, and those of another port no answers', 
   await new Promise<void>(resolve => stranger.close(resolve))
 })
 
-test('an interface that cannot be used is reported once, and the others go on', async () => {
+test('an unusable interface is reported once and the others keep working', async () => {
   const port = await freeUdpPort()
-  // From the block of documentation: no machine has it.
+  // This address is reserved for documentation, so no machine has it.
   const a = listen(port, [{ address: '192.0.2.1', netmask: '255.255.255.0' }, LOOPBACK])
   const b = listen(port)
   await eventually(() => {
@@ -104,7 +104,7 @@ test('an interface that cannot be used is reported once, and the others go on', 
   expect(a.failures.every(line => line.startsWith('192.0.2.1 '))).toBe(true)
 })
 
-test('a port that another process has for itself is reported, and tried again', async () => {
+test('a port conflict is reported once and the bind is retried', async () => {
   const port = await freeUdpPort()
   const holder = createSocket('udp4')
   await new Promise<void>(resolve => holder.bind(port, '0.0.0.0', resolve))

@@ -49,7 +49,7 @@ describe('at the well-known port', () => {
     expect([it.isHeld, listened]).toEqual([true, []])
   })
 
-  test('a node that was too slow dials again, and reports nothing', async () => {
+  test('a node that loses the race for the port logs nothing', async () => {
     const { it, lines, dialled } = rendezvous('EADDRINUSE')
     expect(await dialled({ kind: 'failed', why: 'refused' })).toEqual({ kind: 'failed', why: 'refused' })
     expect([it.isHeld, lines]).toEqual([false, []])
@@ -76,7 +76,7 @@ describe('at the well-known port', () => {
     expect([it.isHeld, listened]).toEqual([false, []])
   })
 
-  test('a node of another mesh is reported by the refusal alone', async () => {
+  test('a rejection by another mesh is not reported twice', async () => {
     const { lines, dialled } = rendezvous()
     const refused = { ...FAILED, isTold: true }
     await dialled(refused, refused, refused, refused)
@@ -87,15 +87,18 @@ describe('at the well-known port', () => {
 test.each([
   ['local', 7400],
   ['local:7500', 7500],
-])('%s is a port of the loopback', (address, port) => {
+])('%s resolves to a loopback port', (address, port) => {
   expect(localEndpoint(address)).toEqual({ host: '127.0.0.1', port })
 })
 
-test.each(['local.example', 'localhost', '127.0.0.1', '[::1]:7400', 'a b'])('%s is no such port', address => {
-  expect(localEndpoint(address)).toBeUndefined()
-})
+test.each(['local.example', 'localhost', '127.0.0.1', '[::1]:7400', 'a b'])(
+  '%s is not a local discovery address',
+  address => {
+    expect(localEndpoint(address)).toBeUndefined()
+  },
+)
 
-describe('real nodes that were told a port of this host', () => {
+describe('real nodes with local discovery', () => {
   const logs: NetworkLog[] = []
   const servers: Server[] = []
 
@@ -122,7 +125,7 @@ describe('real nodes that were told a port of this host', () => {
     return logs.find(log => log.network === network)?.peers ?? new Set()
   }
 
-  test('find each other there, one holds it, and another does when that one is gone', async () => {
+  test('find each other, and another node takes the port when its holder stops', async () => {
     const local = `local:${await freePort()}`
     const nodes = await Promise.all([0, 1, 2].map(() => start(local)))
     const holders = (): Libp2pNetwork[] => nodes.filter(node => node.isAtRendezvous)
@@ -139,7 +142,7 @@ describe('real nodes that were told a port of this host', () => {
     expect([next.isAtRendezvous, rest.filter(node => node.isAtRendezvous).length]).toEqual([false, 1])
   })
 
-  test('that listens at it anyway holds it, and one that only dials does not', async () => {
+  test('hold the port if it is their listen address, but never if they only dial', async () => {
     const port = await freePort()
     const client = await start(`local:${port}`, { listen: undefined })
     await eventually(() => !client.isSought(`local:${port}`), 'it has seen that nobody is there')
@@ -148,7 +151,7 @@ describe('real nodes that were told a port of this host', () => {
     expect([client.isAtRendezvous, node.addresses]).toEqual([false, [`127.0.0.1:${port}`]])
   })
 
-  test('where another program is say so, and do not hold it', async () => {
+  test('report UNREACHABLE if another program has the port', async () => {
     const port = await freePort()
     const server = createServer(socket => {
       socket.on('error', () => undefined).end('HTTP/1.1 400 Bad Request\r\n\r\n', () => socket.destroy())
@@ -164,7 +167,7 @@ describe('real nodes that were told a port of this host', () => {
     expect(node.isAtRendezvous).toBe(false)
   })
 
-  test('where another mesh is are told that, and do not hold it', async () => {
+  test('report OTHER_MESH if another mesh has the port', async () => {
     const local = `local:${await freePort()}`
     const other = await start(local, { mesh: { name: 'other', secrets: ['a secret that only it knows'] } })
     await eventually(() => other.isAtRendezvous, 'the other mesh holds it')

@@ -33,7 +33,7 @@ async function pair(): Promise<{ sender: Sender; receiver: Socket; end(): void }
   return { sender, receiver, end }
 }
 
-test('frames of one turn are written together at its end', async () => {
+test('frames sent in the same tick are written together', async () => {
   const { sender, receiver, end } = await pair()
   sender.sendData(listOf(new Uint8Array([0, 1]), new Uint8Array([7])))
   sender.sendData(listOf(new Uint8Array([0, 2]), new Uint8Array([8, 9])))
@@ -45,7 +45,7 @@ test('frames of one turn are written together at its end', async () => {
   end()
 })
 
-test('more than the system takes is reported, drains, and arrives whole and in order', async () => {
+test('under backpressure all data arrives in order', async () => {
   const { sender, receiver, end } = await pair()
   const random = new SeededRandom('writes')
   const sent: Uint8Array[] = []

@@ -45,7 +45,7 @@ async function counting(port: number): Promise<{ port: number; back: () => numbe
   return { port: (server.address() as AddressInfo).port, back: () => back, close: () => server.close() }
 }
 
-test('a reader of small frames answers each neither with a window update, nor with an error for itself', async () => {
+test('receiving small frames causes no per-frame window update or RangeError', async () => {
   const [writer, reader] = [await wireOf(1), await wireOf(2)]
   let received = 0
   const stream = new Promise<ByteStream>(resolve => {
@@ -76,9 +76,9 @@ test('a reader of small frames answers each neither with a window update, nor wi
     }
     expect(errors).not.toHaveBeenCalled()
     errors.mockRestore()
-    // Each answer would have some fifty bytes.
+    // Each window update would take about 50 bytes.
     expect(proxy.back() - before).toBeLessThan(10 * frames)
-    // More than all windows together: they are opened again in time.
+    // This exceeds all flow control windows combined, so it only completes if they are replenished.
     const much = 8 * 1024 * 1024
     for (let sent = 0; sent < much; sent += 65_536) {
       while (out.isFull) await sleep(1)

@@ -27,15 +27,15 @@ async function around(spec: object): Promise<{ cwd: string | undefined; env: Rec
   return { cwd, env }
 }
 
-describe('a command of a program', () => {
-  test('has the environment and the folder of its node, but not its secrets', async () => {
+describe('a command scheduled through the API', () => {
+  test("inherits the node's environment and working directory, but not its secrets", async () => {
     const { cwd, env } = await around({ env: { OWN: 'too' } })
     expect(cwd).toBe(realpathSync('.'))
     expect(env).toMatchObject({ OF_THE_NODE: 'yes', OWN: 'too' })
     expect(Object.keys(env).filter(name => name.startsWith('CARILLON_'))).toEqual([])
   })
 
-  test("can use the URL of the node's database, which is not kept with what it prints", async () => {
+  test('can use the database URL, which is redacted from its output', async () => {
     const url = 'postgres://app:hush@db/app'
     vi.stubEnv('CARILLON_STORE', url)
     onTestFinished(() => void vi.stubEnv('CARILLON_STORE', undefined))
@@ -47,14 +47,14 @@ describe('a command of a program', () => {
     })
   })
 
-  test('gets a token that it is given itself', async () => {
+  test('receives a token that is set in its own env', async () => {
     const { env } = await around({ env: { CARILLON_TOKEN: 'of another node' } })
     expect(env.CARILLON_TOKEN).toBe('of another node')
   })
 })
 
 describe('a command as cron runs it', () => {
-  test('starts in HOME, and has what cron gives it and nothing else', async () => {
+  test("starts in HOME with only cron's environment variables", async () => {
     const { cwd, env } = await around({ as: 'cron', env: { MAILTO: 'ann' } })
     const { username } = userInfo()
     expect(cwd).toBe(realpathSync(homedir()))
@@ -71,14 +71,14 @@ describe('a command as cron runs it', () => {
     expect(others.filter(name => !/^(?:PWD|OLDPWD|SHLVL|_)$/.test(name))).toEqual([])
   })
 
-  test('goes by what its file sets, but for the name of the account', async () => {
+  test("uses the crontab's variables, except LOGNAME", async () => {
     const own = { HOME: folder, PATH: '/bin:/usr/bin', LOGNAME: 'another', LANG: 'C' }
     const { cwd, env } = await around({ as: 'cron', env: own, shell: '/bin//sh' })
     expect(cwd).toBe(folder)
     expect(env).toMatchObject({ ...own, LOGNAME: userInfo().username, SHELL: '/bin//sh' })
   })
 
-  test('starts elsewhere if it says so, and at the root if the account has no home', async () => {
+  test('honours cwd and falls back to / if HOME does not exist', async () => {
     expect((await around({ as: 'cron', cwd: folder })).cwd).toBe(folder)
     vi.stubEnv('HOME', join(folder, 'none'))
     expect((await around({ as: 'cron' })).cwd).toBe('/')

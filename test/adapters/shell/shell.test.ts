@@ -28,7 +28,7 @@ async function rejection(promise: Promise<unknown>): Promise<Error & { retryable
   )
 }
 
-/** By this signal a command tells its parent, the test, that it has got as far as it should. */
+/** A command sends this signal to notify the test that it is ready. */
 const READY = 'kill -USR2 $PPID'
 
 function abortWhenReady(): AbortSignal {
@@ -37,7 +37,7 @@ function abortWhenReady(): AbortSignal {
   return abort.signal
 }
 
-/** The number of a killed process stays, in state Z, until its parent waits for it. */
+/** A killed process keeps its pid as a zombie (state Z) until its parent reaps it. */
 function isRunning(pid: number): boolean {
   try {
     process.kill(pid, 0)
@@ -47,7 +47,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Runs a module in a process of its own after these lines of a shell, and returns its output. */
+/** Runs the shell code `before`, then the module in a child process. Returns the output. */
 function inProcess(module: string, before = ''): Promise<string> {
   const source = `import { runCommand } from ${JSON.stringify(import.meta.resolve('../../../src/adapters/shell/shell.ts'))}
     const run = (command, signal = new AbortController().signal, more = {}) => runCommand({ command, ...more }, signal)
@@ -82,23 +82,23 @@ describe('a command', () => {
     expect(await run({ command: 'exit 7' })).toMatchObject({ exitCode: 7, signal: null })
   })
 
-  test('that is not found is 127 of the shell, which says what', async () => {
+  test('that is not found exits with 127 and is named on stderr', async () => {
     const { exitCode, stderr } = await run({ command: 'no-such-command-here --now' })
     expect(exitCode).toBe(127)
     expect(stderr).toContain('no-such-command-here')
   })
 
-  test('that dies by a signal says by which', async () => {
+  test('that is killed reports the signal', async () => {
     expect(await run({ command: 'kill -9 $$' })).toMatchObject({ exitCode: null, signal: 'SIGKILL' })
   })
 
-  test('gets its input, also none, and need not read it', async () => {
+  test('receives optional stdin and may ignore it', async () => {
     expect((await run({ command: 'cat', stdin: 'é\nlast' })).stdout).toBe('é\nlast')
     expect((await run({ command: 'cat' })).stdout).toBe('')
     expect((await run({ command: 'true', stdin: 'x'.repeat(1_000_000) })).exitCode).toBe(0)
   })
 
-  test('has its own environment on top of ours, its folder and its shell', async () => {
+  test('honours env, cwd and shell', async () => {
     const { stdout } = await run({
       command: 'echo "$GREETING in $PWD, $(test -n "$PATH" && echo path)"',
       env: { GREETING: 'hi' },
@@ -108,7 +108,7 @@ describe('a command', () => {
     expect((await run({ command: 'ignored', shell: '/bin/echo' })).stdout).toBe('-c ignored\n')
   })
 
-  test('whose shell or folder is not there is refused, and said', async () => {
+  test('fails with a clear error if its shell or directory is missing', async () => {
     expect((await rejection(run({ command: 'ls', shell: '/no/such/shell' }))).message).toMatch(
       /^Cannot start \/no\/such\/shell: /,
     )
@@ -119,8 +119,8 @@ describe('a command', () => {
 })
 
 describe('the start of a command', () => {
-  test('hands on no files but its three streams', async () => {
-    // Bash opens files without O_CLOEXEC, as the database does; Node hands on what it got.
+  test('passes on no file descriptors except the standard streams', async () => {
+    // Like the database, Bash opens files without O_CLOEXEC. Node passes such descriptors on to its children.
     const files = await inProcess(
       `process.stdout.write((await run('for file in /dev/fd/*; do [ -e "$file" ] && echo "\${file##*/}"; done')).stdout)`,
       'exec 7</dev/null',
@@ -134,7 +134,7 @@ describe('the start of a command', () => {
     [131_071, 'a'],
     [131_072, 'a'],
     [60_000, '€'],
-  ])('takes a command of %d times %s, and its quotes', async (count, letter) => {
+  ])('supports a quoted command with %d repetitions of %s', async (count, letter) => {
     const long = letter.repeat(count)
     const { stdout, stderr, exitCode } = await run({
       command: `text='${long}'\necho "\${#text} $0 $#"; cat; (exit 3)`,
@@ -144,13 +144,13 @@ describe('the start of a command', () => {
     expect(stdout).toMatch(/^\d+ \/bin\/sh 0\ninput$/)
   })
 
-  test('with a variable that no system takes fails for good', async () => {
+  test('fails permanently if a variable exceeds the system limit', async () => {
     const error = await rejection(run({ command: 'true', env: { LONG: 'x'.repeat(3_000_000) } }))
     expect(error.message).toContain('E2BIG')
     expect(error.retryable).toBe(false)
   })
 
-  test('waits for file descriptors, or fails as what can be tried again', async () => {
+  test('waits for file descriptors and fails with a retryable error if aborted', async () => {
     const said = await inProcess(
       `import { closeSync, openSync } from 'node:fs'
       await run('true')
@@ -170,8 +170,8 @@ describe('the start of a command', () => {
   })
 })
 
-describe('the end of the process', () => {
-  test('ends what still runs, also what heeds no SIGTERM', async () => {
+describe('process exit', () => {
+  test('kills running commands, even if they ignore SIGTERM', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'carillon-shell-'))
     const file = join(folder, 'pid')
     await inProcess(
@@ -186,7 +186,7 @@ describe('the end of the process', () => {
 })
 
 describe('output', () => {
-  test('beyond the cap keeps its two ends, of each stream by itself', async () => {
+  test('above the limit keeps its head and tail, separately for each stream', async () => {
     const command = 'printf "begin"; head -c 300000 /dev/zero | tr "\\0" x; printf "end"; echo short >&2'
     const result = await run({ command, outputMaxBytes: 100 })
     expect(result).toMatchObject({ stdoutTruncated: true, stderrTruncated: false, stderr: 'short\n' })
@@ -197,24 +197,24 @@ describe('output', () => {
     [9, false],
     [10, false],
     [11, true],
-  ])('of %d bytes with a cap of 10 is cut: %s', async (length, cut) => {
+  ])('of %d bytes with a limit of 10 is truncated: %s', async (length, cut) => {
     const text = 'abcdefghijk'.slice(0, length)
     const { stdout, stdoutTruncated } = await run({ command: `printf ${text}`, outputMaxBytes: 10 })
     expect(stdoutTruncated).toBe(cut)
     expect(stdout).toBe(cut ? 'abcde\n[...]\nghijk' : text)
   })
 
-  test('that fits is whole, also where its halves meet within a character', async () => {
+  test('within the limit keeps a multibyte character at its midpoint intact', async () => {
     const result = await run({ command: 'printf abcdéfg', outputMaxBytes: 10 })
     expect([result.stdout, result.stdoutTruncated]).toEqual(['abcdéfg', false])
   })
 
-  test('of a job in the background belongs to the run, which lasts as long', async () => {
+  test('of a background job is awaited and captured', async () => {
     const { stdout, exitCode } = await run({ command: '(sleep 0.3; echo late) & echo soon' })
     expect([stdout, exitCode]).toEqual(['soon\nlate\n', 0])
   })
 
-  test('that a job in the background has elsewhere lets the run end', async () => {
+  test('that a background job redirects does not delay the run', async () => {
     const { stdout } = await run({ command: 'sleep 600 >/dev/null 2>&1 & echo $!' })
     // It is alive, and no longer a child of the test.
     expect(process.kill(Number(stdout), 'SIGTERM')).toBe(true)
@@ -229,21 +229,21 @@ describe('an abort', () => {
     expect(result).toMatchObject({ exitCode: null, signal: 'SIGTERM' })
   })
 
-  test('kills what does not want to end', async () => {
+  test('sends SIGKILL to a command that ignores SIGTERM', async () => {
     const command = `trap "" TERM; ${READY}; sleep 30; sleep 30`
     const result = await run({ command, killAfterMs: 50 }, abortWhenReady())
     expect(result).toMatchObject({ exitCode: null, signal: 'SIGKILL' })
     expect(result.durationMs).toBeGreaterThanOrEqual(50)
   })
 
-  test('kills the rest of the group when its shell has ended, whichever process has the output', async () => {
+  test('kills the rest of the process group after the shell exits', async () => {
     const stubborn = `(trap "" TERM; echo $$; ${READY}; exec sh -c 'echo $$; exec sleep 30 >/dev/null 2>&1')`
     const { stdout } = await run({ command: `${stubborn}; true`, killAfterMs: 300 }, abortWhenReady())
     const [, left] = stdout.split('\n')
     await expect.poll(() => isRunning(Number(left))).toBe(false)
   })
 
-  test('does not wait for ever for a program that has left the group with the output', async () => {
+  test('does not hang on a detached process that holds stdout open', async () => {
     const gone = `set -m; sleep 600 & echo $!; ${READY}; wait`
     const { stdout, signal } = await run({ command: gone, killAfterMs: 100 }, abortWhenReady())
     const pid = Number.parseInt(stdout, 10)
@@ -251,7 +251,7 @@ describe('an abort', () => {
     expect(signal).toBe('SIGTERM')
   })
 
-  test('that came before the start ends it at once', async () => {
+  test('before the start terminates the command', async () => {
     expect(await run({ command: 'sleep 30', killAfterMs: 200 }, AbortSignal.abort())).toMatchObject({
       exitCode: null,
     })
@@ -273,7 +273,7 @@ describe('the handler', () => {
     })
   })
 
-  test('fails with what the command said last, and is tried again', async () => {
+  test('fails with a retryable error that quotes the last stderr line', async () => {
     const error = await rejection(handle(true, { command: 'echo first >&2; echo "the last" >&2; exit 3' }))
     expect(error).toBeInstanceOf(CommandFailed)
     expect(error.message).toBe('exit code 3: the last')
@@ -282,7 +282,7 @@ describe('the handler', () => {
     expect((await rejection(handle(true, { command: 'kill -9 $$' }))).message).toBe('signal SIGKILL')
   })
 
-  test('fails with what the command said on stdout, if it said nothing on stderr', async () => {
+  test('quotes stdout in the error if stderr is empty', async () => {
     const error = await rejection(handle(true, { command: 'echo checking; echo "3 rows damaged"; exit 1' }))
     expect(error.message).toBe('exit code 1: 3 rows damaged')
     expect(error).toMatchObject({ stdout: 'checking\n3 rows damaged\n', stderr: '' })
@@ -314,7 +314,7 @@ describe('the handler', () => {
     [{ command: 'ls', stdin: {} }, /stdin of a shell task must be a string/],
     [{ command: 'ls', env: 'A=b' }, /env of a shell task/],
     [{ command: 'ls', env: { A: 1 } }, /env of a shell task/],
-  ])('refuses the payload %j for good', async (payload, why) => {
+  ])('rejects the payload %j without a retry', async (payload, why) => {
     const error = await rejection(handle(true, payload))
     expect(error.message).toMatch(why)
     expect(error.retryable).toBe(false)

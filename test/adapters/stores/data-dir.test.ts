@@ -25,7 +25,7 @@ describe('openDataDir', () => {
 
   afterEach(() => rm(parent, { recursive: true, force: true }))
 
-  test('makes the directory for its owner alone, and finds what was written when it is opened again', async () => {
+  test('creates an owner-only directory whose data survives reopening', async () => {
     const first = await openDataDir(path, { clock })
     expect((await stat(path)).mode & 0o777).toBe(0o700)
     expect(await readFile(join(path, 'FORMAT'), 'utf8')).toBe('{"format":1,"product":"carillon"}\n')
@@ -40,7 +40,7 @@ describe('openDataDir', () => {
     await second.close()
   })
 
-  test('refuses a second open in this process, also through a symlink, and says who has it', async () => {
+  test('rejects a second open in this process, even through a symlink, and names the holder', async () => {
     const holder = await openDataDir(path, { clock })
     const link = join(parent, 'link')
     await symlink(path, link)
@@ -53,7 +53,7 @@ describe('openDataDir', () => {
     await (await openDataDir(link, { clock, waitMs: 0 })).close()
   })
 
-  test('keeps it from other processes, whatever else this process does with it', async () => {
+  test('keeps the lock after failed opens and file copies in this process', async () => {
     const holder = await openDataDir(path, { clock })
     const copy: typeof import('../../../src/adapters/stores/data-dir.ts') = await import(
       `../../../src/adapters/stores/data-dir.ts?${'copy'}`
@@ -77,7 +77,7 @@ describe('openDataDir', () => {
     expect(await openElsewhere(path)).toEqual(['opened', 'opened'])
   })
 
-  test('leaves it to a LevelDB of this process that has it, as version 0.1.0 does, and does not free its lock', async () => {
+  test('respects the lock of a plain LevelDB in this process, as used by version 0.1.0', async () => {
     await (await openDataDir(path, { clock })).close()
     const level = new ClassicLevel(join(path, 'db'))
     await level.open()
@@ -87,7 +87,7 @@ describe('openDataDir', () => {
     await (await openDataDir(path, { clock, waitMs: 0 })).close()
   })
 
-  test('refuses a second open without freeing the lock, also where there are no locks but those of LevelDB', async () => {
+  test('rejects a second open and keeps the lock when only LevelDB locking is available', async () => {
     const holder = spawnScript(`
       const { dlopen } = process
       process.dlopen = (module, name, ...rest) => {
@@ -105,7 +105,7 @@ describe('openDataDir', () => {
     holder.kill('SIGKILL')
   })
 
-  test('opens it again in the same process, once what was broken is mended', async () => {
+  test('reopens in the same process after corruption is fixed', async () => {
     await (await openDataDir(path, { clock })).close()
     const current = join(path, 'db', 'CURRENT')
     for (const broken of ['MANIFEST-999999\n', 'garbage', undefined]) {
@@ -137,7 +137,7 @@ describe('openDataDir', () => {
 
     afterEach(() => child.kill('SIGKILL'))
 
-    test('refuses, and names the process, its host and since when', async () => {
+    test("fails with the holder's pid, host and start time", async () => {
       const opening = openDataDir(path, { clock, waitMs: 150 })
       await expect(opening).rejects.toMatchObject({ code: 'STORE_LOCKED' })
       await expect(opening).rejects.toThrow(new RegExp(`in use by process ${child.pid} on host .+, since 20`))
@@ -167,7 +167,7 @@ describe('openDataDir', () => {
   ]
 
   test.each(strangeFormats)(
-    'refuses a FORMAT that says %s, and touches nothing',
+    'rejects a FORMAT file that contains %s and changes nothing',
     async (_what, text, says) => {
       await mkdir(path, { recursive: true })
       await writeFile(join(path, 'FORMAT'), text)
@@ -179,7 +179,7 @@ describe('openDataDir', () => {
     },
   )
 
-  test("refuses a directory of other people's files, and touches nothing", async () => {
+  test('rejects a directory with unrelated files and changes nothing', async () => {
     await mkdir(path, { recursive: true })
     await writeFile(join(path, 'thesis.tex'), 'x')
     const opening = openDataDir(path, { clock })
@@ -188,13 +188,13 @@ describe('openDataDir', () => {
     expect(await readdir(path)).toEqual(['thesis.tex'])
   })
 
-  test('takes a directory whose first opening was cut short', async () => {
+  test('accepts a directory whose initialization was interrupted', async () => {
     await mkdir(path, { recursive: true })
     await writeFile(join(path, 'FORMAT.5f0c.tmp'), '{"form')
     await (await openDataDir(path, { clock })).close()
   })
 
-  test('refuses a file, and a path below a file', async () => {
+  test('rejects a file and a path below a file', async () => {
     const file = join(parent, 'file')
     await writeFile(file, '')
     for (const name of [file, join(file, 'data')]) {
@@ -204,8 +204,8 @@ describe('openDataDir', () => {
     }
   })
 
-  test.runIf(process.platform === 'linux')('says so where no directory can be made', async () => {
-    // The system answers ENOENT although all that is above is there: Node's own recursive mkdir never returns.
+  test.runIf(process.platform === 'linux')('reports that the directory cannot be created', async () => {
+    // mkdir fails with ENOENT although the parent exists, which makes Node's recursive mkdir loop forever.
     for (const name of ['/proc/carillon', '/proc/carillon/data']) {
       const opening = openDataDir(name, { clock })
       await expect(opening).rejects.toMatchObject({ code: 'STORE_FAILED' })
@@ -213,14 +213,14 @@ describe('openDataDir', () => {
     }
   })
 
-  test('makes what is missing above it, and for two that come at once', async () => {
+  test('creates missing parent directories, even concurrently', async () => {
     const deep = join(parent, 'a', 'b')
     const opened = await Promise.all(['c', 'd'].map(name => openDataDir(join(deep, name, 'e'), { clock })))
     await Promise.all(opened.map(each => each.close()))
     expect(await readdir(deep)).toEqual(['c', 'd'])
   })
 
-  test('says so when it has no permission', async () => {
+  test('reports a permission error', async () => {
     const closed = join(parent, 'closed')
     await mkdir(closed)
     await chmod(closed, 0o000)
@@ -230,7 +230,7 @@ describe('openDataDir', () => {
     expect(String(asked)).toMatch(/No permission .*EACCES/)
   })
 
-  test('opens one of two that come at the same time', async () => {
+  test('lets exactly one of several concurrent opens succeed', async () => {
     const openings = await Promise.allSettled([0, 1, 2].map(() => openDataDir(path, { clock, waitMs: 0 })))
     const opened = openings.flatMap(opening => (opening.status === 'fulfilled' ? [opening.value] : []))
     const refused = openings.flatMap(opening => (opening.status === 'rejected' ? [opening.reason] : []))

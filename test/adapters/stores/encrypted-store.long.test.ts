@@ -1,4 +1,4 @@
-/** Encryption in real databases, by `carillon up`, and as a released version meets it. */
+/** Tests encryption with real databases, `carillon up` and a released version. */
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -33,7 +33,7 @@ async function expectWhole(node: Node<Handlers>): Promise<void> {
   await expect.poll(payloads, { timeout: 60_000, interval: 200 }).toEqual(IDS.map(() => SECRET))
 }
 
-/** `showsSecret`: a value of the database has the payload as it is. */
+/** `showsSecret` returns whether the database contains the payload in plaintext. */
 async function tryDatabase(store: string, showsSecret: () => boolean): Promise<void> {
   const options = { store, listen: '127.0.0.1:0' }
   const plain = await start(options)
@@ -49,7 +49,7 @@ async function tryDatabase(store: string, showsSecret: () => boolean): Promise<v
   await expect(start(options, [B])).rejects.toMatchObject(REFUSED)
   const second = await start(options, [B, A])
   await first.close()
-  // The second goes on in the store of the first.
+  // The second node takes over the first node's store.
   await expectWhole(second)
   await second.close()
   expect(showsSecret()).toBe(false)
@@ -58,7 +58,7 @@ async function tryDatabase(store: string, showsSecret: () => boolean): Promise<v
 }
 
 test.skipIf(!hasPostgres)(
-  'a mesh in PostgreSQL is encrypted, and lets in only nodes with its key',
+  'a mesh in PostgreSQL is encrypted and admits only nodes with its key',
   async () => {
     const server = await PostgresServer.start()
     onTestFinished(() => server.stop())
@@ -68,7 +68,7 @@ test.skipIf(!hasPostgres)(
   },
 )
 
-test.skipIf(!hasRedis)('so is one in Redis', async () => {
+test.skipIf(!hasRedis)('a mesh in Redis is encrypted and admits only nodes with its key', async () => {
   const server = await RedisServer.start({ rdbcompression: 'no' })
   onTestFinished(() => server.stop())
   await tryDatabase(server.url, () => {

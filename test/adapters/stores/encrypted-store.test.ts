@@ -41,14 +41,14 @@ async function entriesOf(store: Store): Promise<string[]> {
 describe('a value', () => {
   const [place, value] = [Buffer.from('t1'), Buffer.from(SECRET)]
 
-  test('is other bytes each time, and is read by a later opening', () => {
+  test('encrypts differently each time and decrypts with a new Cipher', () => {
     const cipher = new Cipher(A)
     const stored = [cipher, cipher, new Cipher(A)].map(each => Buffer.from(each.encrypt(place, value)))
     expect(new Set(stored.map(bytes => bytes.subarray(16).toString('hex'))).size).toBe(3)
     for (const bytes of stored) expect(Buffer.from(new Cipher(A).decrypt(place, bytes))).toEqual(value)
   })
 
-  test('comes back undecrypted with any byte changed, cut, or in another place', () => {
+  test('is not decrypted if modified, truncated or moved to another key', () => {
     const cipher = new Cipher(A)
     const stored = Uint8Array.from(cipher.encrypt(place, value))
     const broken = [...stored.keys()].flatMap(i => [stored.with(i, stored[i]! ^ 1), stored.slice(0, i || 1)])
@@ -70,7 +70,7 @@ describe('a value', () => {
   })
 })
 
-describe('a store that is rewritten', () => {
+describe('re-encrypting a store', () => {
   async function plainStore(): Promise<Store> {
     const store = new MemoryStore()
     await store.open()
@@ -84,7 +84,7 @@ describe('a store that is rewritten', () => {
     return store
   }
 
-  /** The process ends before its write of that number. */
+  /** Simulates a crash after the given number of writes. */
   async function cutAt(writes: number, store: Store, keys: string[]): Promise<void> {
     const { write } = store
     let left = writes
@@ -93,18 +93,21 @@ describe('a store that is rewritten', () => {
     store.write = write
   }
 
-  test.each([0, 1, 2, 3])('goes on after a crash behind %i writes, also with a newer key', async writes => {
-    const store = await plainStore()
-    const before = await entriesOf(store)
-    await cutAt(writes, store, [A])
-    expect(await entriesOf(await encrypted(store, [A], QUIET))).toEqual(before)
-    await cutAt(writes, store, [B, A])
-    await encrypted(store, [C, B, A], QUIET)
-    expect(await entriesOf(await encrypted(store, [C], QUIET))).toEqual(before)
-    expect((await entriesOf(store)).join()).not.toContain(SECRET)
-  })
+  test.each([0, 1, 2, 3])(
+    'resumes after a crash that follows %i writes, even with a newer key',
+    async writes => {
+      const store = await plainStore()
+      const before = await entriesOf(store)
+      await cutAt(writes, store, [A])
+      expect(await entriesOf(await encrypted(store, [A], QUIET))).toEqual(before)
+      await cutAt(writes, store, [B, A])
+      await encrypted(store, [C, B, A], QUIET)
+      expect(await entriesOf(await encrypted(store, [C], QUIET))).toEqual(before)
+      expect((await entriesOf(store)).join()).not.toContain(SECRET)
+    },
+  )
 
-  test('needs both keys until it is through, and stays as it is without one', async () => {
+  test('requires both keys until it completes and changes nothing if one is missing', async () => {
     const store = await plainStore()
     await encrypted(store, [A], QUIET)
     await cutAt(1, store, [B, A])
@@ -154,7 +157,7 @@ describe('a node with keys', () => {
     expect((await node.logs('ran')).map(({ line }) => line)).toEqual([`line ${SECRET}`])
   }
 
-  test('writes no payload, result or line to its files, and is refused without its key, also to a repair', async () => {
+  test('stores no plaintext payloads, results or logs, and cannot start or repair without its key', async () => {
     const dataDir = folder()
     await fill(dataDir, [A])
     expect(isInFiles(dataDir)).toBe(false)
@@ -165,7 +168,7 @@ describe('a node with keys', () => {
     await expectWhole(dataDir, [A])
   })
 
-  test('encrypts a plain directory, leaves nothing plain in its files, and changes its key', async () => {
+  test('encrypts an existing directory, leaves no plaintext and rotates its key', async () => {
     const dataDir = folder()
     await fill(dataDir)
     expect(isInFiles(dataDir)).toBe(true)
@@ -179,7 +182,7 @@ describe('a node with keys', () => {
     await expectWhole(dataDir, [`${B}\n`])
   })
 
-  test('tells damage from a wrong key, and can be repaired', async () => {
+  test('distinguishes corruption from a wrong key and can be repaired', async () => {
     const dataDir = folder()
     await fill(dataDir, [A])
     await inStore(dataDir, async store => {
@@ -201,7 +204,7 @@ describe('a node with keys', () => {
     [{ keys: [] }, 'encryption'],
     [{ keys: [A, undefined] }, 'encryption.keys[1]'],
     [{ keys: [A.slice(1)] }, 'encryption.keys[0]'],
-  ])('refuses %j without showing a key', async (encryption, field) => {
+  ])('rejects %j without revealing a key', async (encryption, field) => {
     await expect(createNode({ encryption: encryption as never })).rejects.toMatchObject({
       ...{ code: 'INVALID', field },
       message: expect.not.stringContaining('aaaa'),

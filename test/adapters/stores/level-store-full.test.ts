@@ -28,7 +28,7 @@ describe('LevelStore on a full disk', () => {
   })
 
   afterEach(() => {
-    // Lazily: a test that failed has left its store open, and a second error would hide the first.
+    // Unmount lazily. A failed test leaves its store open, and an unmount error would hide that failure.
     execFileSync('umount', ['--lazy', mountPoint])
     rmSync(mountPoint, { recursive: true })
   })
@@ -36,7 +36,7 @@ describe('LevelStore on a full disk', () => {
   // Where LevelDB finds no space: in the log that is appended to, or in the table that a full log becomes.
   const places: Array<[where: string, ballastBytes: number, options: LevelStoreOptions]> = [
     ['the log', 6 * MB, { writeBufferSize: 16 * MB, compression: false }],
-    // A table that can never fit beside its log: one that might, would free the log's space at a time of its own.
+    // The table must never fit beside its log. Otherwise LevelDB would free the log at an unpredictable time.
     ['a compaction', 0, { writeBufferSize: 5 * MB, compression: false }],
   ]
 
@@ -86,7 +86,7 @@ describe('LevelStore on a full disk', () => {
     },
   )
 
-  test('reads on while there is no space, and refuses to reopen below the free space it needs', async () => {
+  test('still serves reads, and does not reopen below the minimum free space', async () => {
     const ballast = join(mountPoint, 'ballast')
     writeFileSync(ballast, new Uint8Array(6 * MB))
     const store = new LevelStore(join(mountPoint, 'db'), { reopenFreeBytesMin: 3 * MB })
@@ -102,7 +102,7 @@ describe('LevelStore on a full disk', () => {
     await store.close()
   })
 
-  test('says STORE_FULL when a data directory is made where there is no space', async () => {
+  test('fails to create a data directory with STORE_FULL', async () => {
     fillUp(join(mountPoint, 'ballast'))
     const opening = openDataDir(join(mountPoint, 'data'), { clock: new SystemClock() })
     await expect(opening).rejects.toMatchObject({ code: 'STORE_FULL' })
@@ -132,7 +132,7 @@ function fillUp(path: string): void {
       writeFileSync(path, new Uint8Array(bytes))
       return
     } catch {
-      // Smaller.
+      // Retry with a smaller file.
     }
   }
 }

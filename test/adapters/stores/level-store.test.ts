@@ -18,7 +18,7 @@ describe('LevelStore', () => {
 
   afterEach(() => rm(path, { recursive: true }))
 
-  test('refuses a store that lost its CURRENT, and deletes nothing', async () => {
+  test('rejects a store without its CURRENT file and deletes nothing', async () => {
     await rm(join(path, 'CURRENT'))
     const before = await readdir(path)
     const opening = new LevelStore(path).open()
@@ -31,14 +31,14 @@ describe('LevelStore', () => {
     ['a CURRENT that is empty', 'CURRENT', ''],
     ['a MANIFEST that is garbage', 'MANIFEST', 'garbage'.repeat(20)],
     ['a MANIFEST that is gone', 'MANIFEST', undefined],
-  ])('says STORE_CORRUPT of %s', async (_what, prefix, text) => {
+  ])('reports STORE_CORRUPT for %s', async (_what, prefix, text) => {
     const file = join(path, await nameOf(prefix))
     if (text === undefined) await rm(file)
     else await writeFile(file, text)
     await expect(new LevelStore(path).open()).rejects.toMatchObject({ code: 'STORE_CORRUPT' })
   })
 
-  test('cuts a torn log off at its last whole record', async () => {
+  test('truncates a torn log after the last complete record', async () => {
     await truncate(join(path, await nameOf('00')), 25_000)
     const store = new LevelStore(path)
     await store.open()
@@ -50,7 +50,7 @@ describe('LevelStore', () => {
     await store.close()
   })
 
-  test('goes on across changes of logs, synced and unsynced writes mixed', async () => {
+  test('keeps synced and unsynced writes across log rotations', async () => {
     const store = new LevelStore(path, { writeBufferSize: 64 * 1024 })
     await store.open()
     for (let at = 100; at < 400; at++) {

@@ -25,7 +25,7 @@ afterEach(() => {
 })
 
 test.each(['same', 'next'])(
-  'opens again in the %s process on a disk that it has filled itself, and gets its space back',
+  'a store that filled its disk reopens in the %s process and reclaims space',
   async which => {
     const path = join(mountPoint, 'db')
     let store = new LevelStore(path)
@@ -45,7 +45,7 @@ test.each(['same', 'next'])(
       const some = Array.from({ length: 50 }, (_, i) => ({ type: 'del' as const, key: key(from + i) }))
       await store.write(some, { sync: true })
     }
-    // A look at the space begins a compaction, unless the last one was slow and is not long ago.
+    // space() starts a compaction, unless a slow compaction ran recently.
     await expect
       .poll(async () => (await store.space()).freeBytes, { timeout: 60_000 })
       .toBeGreaterThan(40 * MIB)

@@ -16,19 +16,19 @@ afterEach(() => rm(dir, { recursive: true, force: true }))
 const modeOf = async (name: string): Promise<number> => (await stat(join(dir, name))).mode & 0o777
 
 describe('the token of a data directory', () => {
-  test('is made once, for its owner only, and stays', async () => {
+  test('is created once with owner-only permissions', async () => {
     const token = await apiToken(dir)
     expect(token).toMatch(/^[\w-]{43}$/)
     expect(await modeOf('TOKEN')).toBe(0o600)
     expect(await apiToken(dir)).toBe(token)
   })
 
-  test('may be one that its owner wrote', async () => {
+  test('can be supplied by the user', async () => {
     await writeFile(join(dir, 'TOKEN'), 'a-token-of-my-own-choice\n', { mode: 0o600 })
     expect(await apiToken(dir)).toBe('a-token-of-my-own-choice')
   })
 
-  test('that others can read is refused, with what to do', async () => {
+  test('is rejected with a remedy if other users can read it', async () => {
     await apiToken(dir)
     await chmod(join(dir, 'TOKEN'), 0o644)
     await expect(apiToken(dir)).rejects.toThrow(
@@ -37,24 +37,24 @@ describe('the token of a data directory', () => {
   })
 
   test.each(['', 'short', 'with a space in it....', 'x'.repeat(600)])(
-    'that is none is refused: %j',
+    'is rejected if malformed: %j',
     async text => {
       await writeFile(join(dir, 'TOKEN'), text, { mode: 0o600 })
       await expect(apiToken(dir)).rejects.toThrow(/does not contain a valid token/)
     },
   )
 
-  test('that cannot be read or written is said, with its path', async () => {
+  test('reports I/O errors with the file path', async () => {
     await expect(apiToken(join(dir, 'nowhere'))).rejects.toThrow(
       /Cannot read or write .*nowhere\/TOKEN: ENOENT/,
     )
   })
 })
 
-describe('where the API listens', () => {
+describe('the API address file', () => {
   const api = { url: 'http://127.0.0.1:7410', pid: process.pid, token: 'a-token-of-someone' }
 
-  test('is told for its owner only, and withdrawn', async () => {
+  test('is written with owner-only permissions and can be removed', async () => {
     expect(await findApi(dir)).toBeUndefined()
     await announceApi(dir, api)
     expect(await modeOf('HTTP')).toBe(0o600)
@@ -65,7 +65,7 @@ describe('where the API listens', () => {
   })
 
   test.each(['', '{', '[]', 'null', '{"url":1}', '{"url":"x","pid":"y","token":"z"}'])(
-    'is nowhere if the file says %j',
+    'is ignored if it contains %j',
     async text => {
       await writeFile(join(dir, 'HTTP'), text)
       expect(await findApi(dir)).toBeUndefined()
@@ -73,7 +73,7 @@ describe('where the API listens', () => {
   )
 })
 
-test('a node tells it while it is open, and keeps its token over starts', async () => {
+test('a node publishes its API address while open and keeps its token across restarts', async () => {
   const first = await createNode({ dataDir: dir, http: '127.0.0.1:0' })
   expect(await findApi(dir)).toMatchObject({ ...first.http, pid: process.pid })
   await first.close()
@@ -83,7 +83,7 @@ test('a node tells it while it is open, and keeps its token over starts', async 
   await second.close()
 })
 
-test('a node closes all the same when its address can not be withdrawn', async () => {
+test('a node closes even if its address file cannot be removed', async () => {
   const node = await createNode({ dataDir: dir, http: '127.0.0.1:0' })
   const url = node.http?.url ?? ''
   await rm(join(dir, 'HTTP'))
@@ -96,7 +96,7 @@ test('a node closes all the same when its address can not be withdrawn', async (
   await (await createNode({ dataDir: dir })).close()
 })
 
-test('a node without an API leaves no file of it', async () => {
+test('a node without an HTTP API creates no token file', async () => {
   const node = await createNode({ dataDir: dir })
   await node.close()
   await expect(stat(join(dir, 'TOKEN'))).rejects.toMatchObject({ code: 'ENOENT' })

@@ -39,7 +39,7 @@ async function ask(socket: Socket): Promise<string> {
   return String((await once(socket, 'data'))[0])
 }
 
-test('an idle connection outlasts that of a load balancer', async () => {
+test("the keep-alive timeout exceeds a typical load balancer's idle timeout", async () => {
   const server = createServer(CONNECTION_TIMES)
   const { open } = await serve(server)
   const [, seconds] = /keep-alive: timeout=(\d+)/i.exec(await ask(await open())) ?? []
@@ -63,7 +63,7 @@ test.each([
   await Promise.all([closed, once(used, 'close'), once(unused, 'close')])
 })
 
-test('where there are too many connections, idle ones make room', async () => {
+test('idle connections are evicted at the connection limit', async () => {
   const { open } = await serve(createServer(CONNECTION_TIMES), 4)
   for (let i = 0; i < 12; i++) expect(await ask(await open())).toContain('200 OK')
 })

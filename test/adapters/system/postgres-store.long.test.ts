@@ -27,7 +27,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     return store
   }
 
-  test('refuses a database that another node has, and says which, without the password', async () => {
+  test('rejects a database in use and names the holder without revealing the password', async () => {
     const url = server.database()
     const store = await opened(url)
     const second = opened(url.replace('test@', 'test:hidden@'))
@@ -40,7 +40,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await (await opened(url)).close()
   })
 
-  test('gives each of several nodes a place, the first free one, with keys of its own', async () => {
+  test('gives each node the first free slot with a separate key space', async () => {
     const url = server.database()
     const stores = [await opened(url, 3), await opened(url, 3)] as const
     expect(stores.map(({ slot }) => slot)).toEqual([1, 2])
@@ -53,7 +53,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await Promise.all([third.close(), stores[1].close()])
   })
 
-  test('writes nothing once another node has the place, and says so', async () => {
+  test('rejects writes with STORE_LOCKED after another node takes the slot', async () => {
     const url = server.database()
     const store = await opened(url)
     await put(store, 'a', 'mine')
@@ -75,7 +75,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     expect(statement(url, 'select token from carillon.places')).toBe('other')
   })
 
-  test('an idle node learns soon that another has its place', async () => {
+  test('detects the loss of its slot while idle', async () => {
     const url = server.database()
     const store = await opened(url)
     takeFrom(url)
@@ -83,7 +83,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await store.close()
   })
 
-  test('takes the place of a process that has ended at once, and that of another machine after its lease', async () => {
+  test("takes a dead local process's slot immediately, and a remote slot after its lease expires", async () => {
     const url = server.database()
     await (await opened(url)).close()
     const { pid } = spawnSync('true')
@@ -95,7 +95,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     expect(performance.now() - from).toBeGreaterThan(990)
   })
 
-  test('makes a write again whose answer was lost, and no older one comes late', async () => {
+  test('retries a write under a new epoch if the response is lost', async () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const store = await opened(url.replace(`:${server.port}`, `:${proxy.port}`))
@@ -113,7 +113,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await proxy.stop()
   })
 
-  test('says that the server can’t be reached, and goes on with reopen() when it is back', async () => {
+  test('reports an unreachable server and recovers with reopen()', async () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const store = await opened(url.replace(`:${server.port}`, `:${proxy.port}`))
@@ -134,13 +134,13 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await proxy.stop()
   })
 
-  test('waits for a statement that takes long on a server that lives', async () => {
+  test('waits for a slow statement while the server is alive', async () => {
     const database = await Database.of(server.database())
     expect(await database.query('select 1 from pg_sleep(6)', [])).toEqual([[1]])
     await database.close()
   })
 
-  test('reads of one turn are one statement, and each gets what is its own', async () => {
+  test('batches concurrent reads and returns the right result to each caller', async () => {
     const store = await opened(server.database())
     const letters = [...'abcdefgh']
     await store.write(
@@ -170,7 +170,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await store.close()
   })
 
-  test('answers statements of control while a read and a write hang, and asks the server without a fourth connection', async () => {
+  test('runs control statements while a read and a write hang, using at most three connections', async () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const database = await Database.of(url.replace(`:${server.port}`, `:${proxy.port}`))
@@ -192,7 +192,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await proxy.stop()
   })
 
-  test('renews its lease where the connection for that was lost, and the server allows no other', async () => {
+  test('renews its lease if the lease connection is lost and the server allows no new connection', async () => {
     const name = nameIn(server.database())
     server.sql('create role limited login connection limit 3')
     server.sql(`grant create on database ${name} to limited`)
@@ -206,7 +206,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await store.close()
   })
 
-  test('a store beside another has a place and an epoch of its own, over the same connections', async () => {
+  test('shares connections with a second store that has its own slot and epoch', async () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const own = await opened(url.replace(`:${server.port}`, `:${proxy.port}`), 2)
@@ -229,7 +229,7 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await proxy.stop()
   })
 
-  test('syncs what has to be synced, whatever the role’s default, and nothing else', async () => {
+  test('commits synchronously only when requested, regardless of the database default', async () => {
     const url = server.database()
     server.sql(`alter database ${nameIn(url)} set synchronous_commit = off`)
     const store = await opened(url)
@@ -250,14 +250,14 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await store.write(both, { sync: true })
     await store.write(both, { sync: false })
     await store.clear({ gte: bytes('a'), lt: bytes('b') })
-    // Of each write: its mark, and what it changes.
+    // Each write records one row for its mark and one for each changed entry.
     expect(statement(url, 'select * from public.seen').split('\n').join(' ')).toBe(
       ['on on', 'off off', 'on on on', 'off off off', 'off off'].join(' '),
     )
     await store.close()
   })
 
-  test('needs the right to make a schema, or one that was made for it', async () => {
+  test('needs permission to create the schema, or an existing schema', async () => {
     const url = server.database()
     const name = nameIn(url)
     server.sql('create role plain login')
@@ -276,21 +276,21 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     await other.close()
   })
 
-  test('refuses a schema of a later version', async () => {
+  test('rejects a schema from a newer version', async () => {
     const url = server.database()
     await (await opened(url)).close()
     statement(url, 'update carillon.version set version = 99')
     await expect(opened(url)).rejects.toMatchObject({ code: 'STORE_FORMAT' })
   })
 
-  test('nodes that start at once make the tables once', async () => {
+  test('creates the tables safely when nodes start concurrently', async () => {
     const url = server.database()
     const stores = await Promise.all([1, 2, 3].map(() => opened(url, 3)))
     expect(stores.map(({ slot }) => slot).sort()).toEqual([1, 2, 3])
     await Promise.all(stores.map(store => store.close()))
   })
 
-  /** As a node on another machine would, once the lease was over. */
+  /** Takes over the slot as a remote node would after the lease expired. */
   function takeFrom(url: string): void {
     hold(url, { pid: 1, host: 'other', machine: 'other', since: 'then' }, '1 hour')
   }

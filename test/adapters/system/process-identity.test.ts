@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { expect, test } from 'vitest'
 import { isProcessAlive, processStart } from '../../../src/adapters/system/process-identity.ts'
 
-test('the start of a process stays, and is none after its end', async () => {
+test("a process's start time is stable, and undefined after it exits", async () => {
   const child = spawn(process.execPath, ['-e', 'process.title = "a) b ("; setTimeout(() => {}, 60_000)'])
   await once(child, 'spawn')
   const pid = child.pid!
@@ -23,7 +23,7 @@ test('the start of a process stays, and is none after its end', async () => {
   ])
 })
 
-test('another process with the same number is not the one that was meant', () => {
+test('a reused pid is detected by its start time', () => {
   expect(isProcessAlive(process.pid, processStart(process.ppid))).toBe(false)
   expect(isProcessAlive(process.pid, processStart(process.pid))).toBe(true)
 })

@@ -8,7 +8,7 @@ import { storeError } from '../../../src/adapters/system/atomic-files.ts'
 
 /** The process may have 64 descriptors. */
 test.skipIf(process.platform === 'win32')(
-  'says STORE_FULL while there are none, and goes on with all that was acknowledged',
+  'running out of file descriptors causes STORE_FULL and loses no acknowledged write',
   async () => {
     const directory = await mkdtemp(join(tmpdir(), 'carillon-descriptors-'))
     const script = `
@@ -52,7 +52,7 @@ test.each([
   ['Too many open files in system', 'STORE_FULL'],
   ['No file descriptors available', 'STORE_FULL'],
   ['Input/output error', 'STORE_FAILED'],
-])('"%s" of LevelDB is %s', (text, code) => {
+])('the LevelDB error "%s" maps to %s', (text, code) => {
   expect(storeError(new Error(`IO error: /data/db/000005.log: ${text}`), 'could not write')).toMatchObject({
     code,
   })

@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 
-test('a node starts and writes beside reads that hang, and leaves the size of the pool to no other process', async () => {
+test('a node works despite hanging reads and leaves UV_THREADPOOL_SIZE unset', async () => {
   expect(await beside(10)).toEqual(['answered', 'undefined'])
 })
 
-test('it says so when the pool is used up, and goes on when that has passed', async () => {
+test('a node warns when the thread pool is exhausted and then recovers', async () => {
   expect(await beside(2, { UV_THREADPOOL_SIZE: '2' })).toEqual(['UV_THREADPOOL_SIZE=64', 'answered', '2'])
 })
 
-/** The output of a program with so many hanging reads, from before its node exists until the warning. */
+/** Runs a program in which `reads` file reads hang from startup until the warning. Returns its output. */
 async function beside(reads: number, env: NodeJS.ProcessEnv = {}): Promise<string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'carillon-pool-'))
   const pipe = join(directory, 'pipe')

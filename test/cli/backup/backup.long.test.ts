@@ -1,4 +1,4 @@
-/** Backups of real meshes, and by processes that are cut short. */
+/** Tests backups of real meshes, and interrupted backups. */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -57,7 +57,7 @@ async function contentOf(node: Node<Handlers>) {
   }
 }
 
-test('tasks and past runs go from a mesh of two to one with a single range, and from there to a mesh of three', async () => {
+test('tasks and run history migrate from two nodes to a single-range mesh and then to three nodes', async () => {
   const file = fileOf('')
   const [first] = await meshOf(2)
   await first.schedule(
@@ -77,12 +77,12 @@ test('tasks and past runs go from a mesh of two to one with a single range, and 
 
   const [door, other] = await meshOf(3)
   await cli(envOf(door), 'restore', file)
-  // All stores have got them, not only the node that was asked.
+  // The data must have reached all replicas, not only the node that received the restore.
   await door.close({ graceMs: 0 })
   await expect.poll(() => contentOf(other as Node<Handlers>), PATIENT).toEqual(content)
 })
 
-test('the last node of three gives a backup, which says that it may be missing tasks', async () => {
+test('a backup from the last of three nodes warns that tasks may be missing', async () => {
   const [last, ...others] = await meshOf(3)
   const file = fileOf('')
   await last.schedule({ id: 'later', name: 'echo', after: '1h' })
@@ -99,7 +99,7 @@ test('the last node of three gives a backup, which says that it may be missing t
 })
 
 test.skipIf(process.platform === 'win32')(
-  'a backup that is killed, or finds no room, leaves the earlier one, and nothing that passes for a whole one',
+  'a backup that is killed or runs out of space keeps the previous file, and its partial file is rejected',
   async () => {
     const { node, cli: tried } = await realNode(handlers)
     const payload = 'x'.repeat(100_000)
@@ -117,7 +117,7 @@ test.skipIf(process.platform === 'win32')(
     expect([code, said.join('')]).toEqual([1, expect.stringMatching(/Cannot write the backup .*: EFBIG/)])
     expect(readdirSync(dirname(file))).toHaveLength(1)
 
-    // It has all tasks when it asks for the past runs.
+    // The backup has read all tasks by the time it requests the run history.
     const proxy = createServer(
       async ({ url = '', method = 'GET', headers: { authorization = '' } }, response) => {
         if (url.startsWith('/v1/runs/copy')) return killed.kill('SIGKILL')

@@ -1,4 +1,4 @@
-/** What is backed up at one node, and restored at another, is the same there; what is not whole is refused. */
+/** Tests that a restore reproduces the backed-up state and rejects incomplete files. */
 
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -14,7 +14,7 @@ vi.setConfig({ testTimeout: 60_000 })
 const PATIENT = { timeout: 60_000 }
 const LARGE = 'x'.repeat(400_000)
 
-/** A node whose handlers note what they do. */
+/** Starts a node whose handlers record their calls. */
 async function noted() {
   const did: string[] = []
   const handlers: Handlers = {
@@ -51,7 +51,7 @@ function tasksOf(node: Node<Handlers>) {
   return Array.fromAsync(node.tasks())
 }
 
-/** A command at that node, through calls that a test has changed. */
+/** Runs a CLI command against the node, with remote calls patched by `change`. */
 function through(node: Node<Handlers>, change: (remote: RemoteNode) => void, argv: string[]) {
   const env = { CARILLON_URL: node.http?.url ?? '', CARILLON_TOKEN: node.http?.token ?? '' }
   const connect: typeof SYSTEM_NODES.connect = async address => {
@@ -62,7 +62,7 @@ function through(node: Node<Handlers>, change: (remote: RemoteNode) => void, arg
   return carillon(argv, { env, nodes: { ...SYSTEM_NODES, connect }, now: Date.now })
 }
 
-test('tasks of all kinds, calendars and past runs are the same after a restore, and nothing runs again', async () => {
+test('a restore reproduces tasks, calendars and run history without rerunning anything', async () => {
   const [here, there, file] = [await noted(), await noted(), fileOf('')]
   const { node } = here
   await node.calendars.set('closed', { dates: ['2040-12-24'] })
@@ -133,7 +133,7 @@ test('tasks of all kinds, calendars and past runs are the same after a restore, 
   expect(there.did).toEqual([])
 })
 
-test('what would run at once is listed first, and restored only with --yes', async () => {
+test('tasks that would run immediately are listed and require --yes', async () => {
   const [here, there, file] = [await noted(), await noted(), fileOf('')]
   await here.node.schedule({ id: 'busy', name: 'hang' })
   await stateIs(here.node, 'busy', 'running')
@@ -167,14 +167,14 @@ test('what would run at once is listed first, and restored only with --yes', asy
   expect(await there.cli('restore', file, '--yes')).toMatchObject({ code: 0, err: '' })
   await there.node.result('due')
   await stateIs(there.node, 'busy', 'running')
-  // Repeated, it brings back what was cancelled, and not what has completed.
+  // A second restore brings back cancelled tasks but not completed tasks.
   await there.node.cancel('later')
   expect(await there.cli('restore', file)).toMatchObject({ code: 0, err: '' })
   await stateIs(there.node, 'later', 'scheduled')
   expect(there.did).toEqual(['due'])
 })
 
-test('nothing runs before all tasks are there, also if the restore fails; a freeze of the user stays', async () => {
+test('nothing runs until the restore completes, and an existing freeze is preserved', async () => {
   const [here, there, frozen, file] = [await noted(), await noted(), await noted(), fileOf('')]
   await here.node.freeze({ for: '1h' })
   await here.node.schedule(Array.from({ length: 501 }, (_, i) => ({ id: `due-${i}`, name: 'echo' })))
@@ -196,7 +196,7 @@ test('nothing runs before all tasks are there, also if the restore fails; a free
   expect((await frozen.node.frozen()).freeze).toEqual(freeze)
 })
 
-test('a task that completes after the cut: its follow-up is left to it, and it does not run again where it has run', async () => {
+test('a task that completes after the snapshot is backed up without its follow-up and does not rerun on the source', async () => {
   const [{ node, cli }, there, file] = [await noted(), await noted(), fileOf('')]
   await node.freeze({ for: '1h' })
   const task = await node.schedule({ id: 'once', name: 'link', payload: 0 })
@@ -216,7 +216,7 @@ test('a task that completes after the cut: its follow-up is left to it, and it d
   await expect.poll(() => idsOf(there.node), PATIENT).toEqual(await idsOf(node))
 })
 
-test('a restore names the tasks that were paused, and that a program has scheduled anew', async () => {
+test('a restore lists paused tasks that already exist unpaused on the target', async () => {
   const [here, there, file] = [await noted(), await noted(), fileOf('')]
   const tasks = ['held', 'also-here', 'going'].map(id => ({ id, name: 'echo', cron: '0 0 1 1 *' }))
   for (const { node } of [here, there]) {
@@ -228,8 +228,8 @@ test('a restore names the tasks that were paused, and that a program has schedul
   expect((await there.cli('restore', file)).err).toContain('already exist here and are not paused: held.')
 })
 
-describe('a backup that is not whole', () => {
-  test('replaces no earlier one', async () => {
+describe('an incomplete backup', () => {
+  test('does not replace the previous backup', async () => {
     const [{ node }, file] = [await noted(), fileOf('earlier')]
     const failing = (remote: RemoteNode): void => {
       remote.copyHistory = () => Promise.reject(new CarillonError('UNREACHABLE', 'cut'))
@@ -238,7 +238,7 @@ describe('a backup that is not whole', () => {
     expect([readFileSync(file, 'utf8'), readdirSync(dirname(file)).length]).toEqual(['earlier', 1])
   })
 
-  test('is refused wherever it is cut or changed, before any node is asked', async () => {
+  test('is rejected before contacting a node, wherever it is truncated or modified', async () => {
     const { node, cli } = await noted()
     await node.schedule({ id: 'later', name: 'echo', after: '1h' })
     const { out: whole } = await cli('backup', '-')
@@ -263,7 +263,7 @@ describe('a backup that is not whole', () => {
   })
 })
 
-test('a directory, or a place that is not there, is refused', async () => {
+test('a directory or nonexistent path is rejected', async () => {
   const [{ cli }, folder] = [await noted(), dirname(fileOf(''))]
   expect(await cli('backup', folder)).toMatchObject({
     code: 2,

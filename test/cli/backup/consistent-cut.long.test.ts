@@ -211,7 +211,7 @@ test('a backup starts again when a node dies before its snapshot is read', async
   expect((await cli(mesh, ['backup', fileOf('')], { readBackup })).out).toContain('contains 12 tasks')
 })
 
-test('concurrent backups both get a cut', async () => {
+test('concurrent backups both get a snapshot of every node', async () => {
   const mesh = await meshWithLatency(3, 1)
   const cuts = await Promise.all(mesh.nodes.slice(1).map(node => (node as unknown as LocalNode).openBackup()))
   expect(cuts.map(({ snapshots }) => snapshots.length)).toEqual([3, 3])

@@ -16,7 +16,7 @@ test('alerts are set, listed, tested and removed', async () => {
   expect((await carillon(['alert', 'ls'], { node })).out).toContain('No alerts')
 })
 
-test('an alert needs one place to go to', async () => {
+test('an alert needs exactly one destination', async () => {
   expect((await carillon(['alert', 'set', 'ops'])).err).toContain('either --to or --command')
   const both = ['alert', 'set', 'ops', '--to', 'http://a/', '--command', 'true']
   expect((await carillon(both)).code).toBe(2)

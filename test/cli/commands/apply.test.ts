@@ -18,7 +18,7 @@ async function start() {
   return { node, cli, ids }
 }
 
-test('plan tells and changes nothing; apply adds, changes and ends', async () => {
+test('plan only reports changes, and apply adds, updates and cancels tasks', async () => {
   const { node, cli, ids } = await start()
   const first = fileOf(`
 name: shop
@@ -61,7 +61,7 @@ tasks:
   expect(await node.task('weekly')).toMatchObject({ policy: { timeoutMs: 60_000 } })
 })
 
-test('whatever was applied is unchanged, also after pauses and skips', async () => {
+test('applying a file again changes nothing, even after pauses and skips', async () => {
   const { node, cli } = await start()
   await node.calendars.set('closed', { hours: 'sun' })
   const kinds = [
@@ -82,7 +82,7 @@ test('whatever was applied is unchanged, also after pauses and skips', async () 
   expect(await node.task('task-0')).toMatchObject({ name: 'mail', state: 'paused' })
 })
 
-test('nothing ends beyond the name of the file: no task of another file, of a program, or of a backfill', async () => {
+test('apply never cancels tasks of other files, applications or backfills', async () => {
   const { node, cli, ids } = await start()
   await cli('apply', file('shop', { ...NIGHTLY, name: 'absent' }))
   await cli('apply', file('shop.eu', WEEKLY))
@@ -97,7 +97,7 @@ test('nothing ends beyond the name of the file: no task of another file, of a pr
   expect(await ids()).toEqual([instants[0]!.id, 'own', 'weekly'].sort())
 })
 
-test('an id that is not of the file changes nothing at all, until it is adopted', async () => {
+test('an id that the file does not own blocks all changes unless --adopt is passed', async () => {
   const { node, cli, ids } = await start()
   await node.schedule(NIGHTLY)
   await cli('apply', file('other', WEEKLY))
@@ -115,7 +115,7 @@ test('an id that is not of the file changes nothing at all, until it is adopted'
   expect(await ids()).toEqual(['new', 'nightly', 'weekly'])
 })
 
-test('the plan tells of what the node would refuse', async () => {
+test('plan reports changes that the node would reject', async () => {
   const { cli } = await start()
   await cli('apply', file('shop', NIGHTLY))
   const tasks = [
@@ -130,7 +130,7 @@ test('the plan tells of what the node would refuse', async () => {
   ])
 })
 
-test('no task ends if the node has refused another one', async () => {
+test('apply cancels no task if the node rejects another task', async () => {
   const { cli, ids } = await start()
   await cli('apply', file('shop', NIGHTLY))
   const waits = (id: string, other: string) => ({ id, name: 'mail', when: { all: [other] } })
@@ -142,7 +142,7 @@ test('no task ends if the node has refused another one', async () => {
   expect(await ids()).toContain('nightly')
 })
 
-test('what is over does not begin again', async () => {
+test('apply does not restart finished tasks', async () => {
   const { node, cli } = await start()
   const once = { ...WEEKLY, first: 'now', max: 1 }
   const path = file('shop', once, { ...NIGHTLY, start: '2010-01-01T00:00Z', end: '2020-01-01T00:00Z' })
@@ -161,7 +161,7 @@ test('what is over does not begin again', async () => {
 test.each([
   `export const name = 'shop'\nexport const tasks: object[] = [${JSON.stringify(WEEKLY)}]`,
   `export default { name: 'shop', tasks: [${JSON.stringify(WEEKLY)}] }`,
-])('a module says the same: %s', async text => {
+])('apply accepts a module: %s', async text => {
   const { cli, ids } = await start()
   const path = `${fileOf('')}.mts`
   writeFileSync(path, text)
@@ -192,7 +192,7 @@ test('a long file with x- defaults is compared, applied and ended in a few reque
   expect(requests.mock.calls.length).toBeLessThan(40)
 })
 
-test('tasks share options by an anchor', async () => {
+test('tasks can share options through a YAML anchor', async () => {
   const { cli, ids } = await start()
   const others = Array.from({ length: 120 }, (_, i) => `  - { <<: *first, id: t${i} }\n`).join('')
   await cli('apply', fileOf(`name: shop\ntasks:\n  - &first { id: a, name: mail, every: 7d }\n${others}`))
@@ -216,7 +216,7 @@ test.each([
   ['name: shop\ntasks: [{ id: a, name: mail, every: 1h, tags: ["schedules:b"] }]', 'do not begin with'],
   ['name: shop\ntasks: [{ payload: { version: 1.10 } }]', ':2: 1.10 would be read as the number 1.1'],
   ['name: shop\ntasks: [null]', 'tasks[0]'],
-])('a faulty file is refused whole: %j', async (text, why) => {
+])('an invalid file is rejected: %j', async (text, why) => {
   const { code, err } = await carillon(['apply', fileOf(text), '--anyway'])
   expect(err).toMatch(why)
   expect(code).toBe(2)

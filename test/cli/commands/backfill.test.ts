@@ -1,4 +1,4 @@
-/** `carillon backfill`, and what the other commands tell of one. */
+/** Tests `carillon backfill` and how other commands display backfills. */
 
 import { expect, test } from 'vitest'
 import { shellHandler } from '../../../src/adapters/shell/shell.ts'
@@ -8,7 +8,7 @@ import { fileOf, realNode } from './real-node.ts'
 const DAYS = ['--since', '2020-12-01', '--until', '2020-12-03']
 const NIGHTLY = { id: 'nightly', name: 'work', cron: '30 23 * * *', tz: 'America/New_York' }
 
-test('it tells what would run, runs it once, and history shows it', async () => {
+test('backfill previews occurrences, runs each once and records them in the history', async () => {
   const { node, cli } = await realNode({ work: (run: Run) => new Date(run.scheduledAt).toISOString() })
   await node.schedule(NIGHTLY)
   expect((await cli('backfill', 'nightly', ...DAYS, '--dry-run')).out.split('\n')).toEqual([
@@ -31,7 +31,7 @@ test('it tells what would run, runs it once, and history shows it', async () => 
   expect((await cli('runs', 'nightly', '--since', '1h')).out.match(/ backfilled /g)).toHaveLength(3)
 })
 
-test('a shell command is told its instant, and a failure is the exit code', async () => {
+test('a backfilled command receives its scheduled time, and a failure sets the exit code', async () => {
   const { node, cli } = await realNode({ command: shellHandler({ allow: true }) })
   const command =
     'echo $CARILLON_SCHEDULED_AT $CARILLON_BACKFILLED; test $CARILLON_SCHEDULED_AT != 2020-12-03T04:30:00.000Z'
@@ -46,7 +46,7 @@ test('a shell command is told its instant, and a failure is the exit code', asyn
   )
 })
 
-test('one that is under way goes on in the store that imports it', async () => {
+test('an unfinished backfill continues after export and import', async () => {
   const [from, ran] = [await realNode({}), [] as number[]]
   await from.node.schedule(NIGHTLY)
   const { instants } = await from.node.backfill('nightly', { since: '2020-12-01', until: '2020-12-03' })
@@ -67,7 +67,7 @@ test.each([
   [['--since', 'tomorrow'], /--since is in the future/],
   [['--since', '2020-12-03', '--until', '2020-12-01'], /--until must not be earlier than --since/],
   [[...DAYS, '--dry-run', '--wait'], /--wait cannot be combined with --dry-run/],
-])('%j is wrong use', async (flags, message) => {
+])('%j is a usage error', async (flags, message) => {
   const { node, cli } = await realNode({})
   await node.schedule(NIGHTLY)
   expect(await cli('backfill', 'nightly', ...flags)).toMatchObject({
@@ -76,7 +76,7 @@ test.each([
   })
 })
 
-test('what calendars forbid is told in its place, also of a first run', async () => {
+test('occurrences excluded by a calendar are reported, including a first run', async () => {
   const { node, cli } = await realNode({ work: () => undefined })
   await node.calendars.set('closed', { dates: ['2020-12-02 Feast', '2021-01-01..2099-12-31'] })
   const flags = '--id t --cron @daily --except closed --first now --start 2100-01-01T00:00Z'.split(' ')
@@ -90,7 +90,7 @@ test('what calendars forbid is told in its place, also of a first run', async ()
   )
 })
 
-test('the list of all runs tells for which instant each was', async () => {
+test('runs shows the occurrence of each backfilled run', async () => {
   const { node, cli } = await realNode({ work: () => undefined })
   await node.schedule({ id: 'yearly', name: 'work', cron: '0 12 1 6 *' })
   await cli('backfill', 'yearly', '--since', '2020-01-01', '--until', '2020-12-31', '--wait')

@@ -78,7 +78,7 @@ test.each([
   )
 })
 
-test('what is no calendar is refused with the file and its line', async () => {
+test('an invalid calendar is rejected with its file name and line', async () => {
   expect(await said(`calendar set x --file ${fileOf('a.csv', '2050-12-25\n03/04/2050')}`)).toMatch(
     /^2 .*line 2 of .*a\.csv is '03\/04\/2050'/,
   )
@@ -135,7 +135,7 @@ test('a task with a rule and a calendar is previewed, explained, skipped, listed
   })
 })
 
-test('a rule is previewed without a node, with the nights on which the clocks change', async () => {
+test('an RRULE is previewed without a node, including daylight saving transitions', async () => {
   const { out } = await carillon(
     'preview FREQ=DAILY;BYHOUR=2;BYMINUTE=30 --tz Europe/Paris --from 2030-03-31'.split(' '),
     { env: {} },
@@ -150,16 +150,16 @@ test.each([
   ],
   ['calendar set x --file webcal://example.com/a.ics', /^2 .*curl -fsSL 'https:\/\/example.com\/a.ics' \| /],
   ['preview @daily --only a --only b', /^2 .*--only can be given only once/],
-])('`%s` is refused, with what to do', async (line, text) => {
+])('`%s` is rejected with a remedy', async (line, text) => {
   expect(await said(line)).toMatch(text)
 })
 
-test('an archive is named as one', async () => {
+test('a zip archive is recognized and rejected', async () => {
   const path = fileOf('export.zip', Buffer.from('PK\x03\x04\x14\x00\x08\x00\xf5', 'latin1'))
   expect(await said(['calendar', 'set', 'x', '--file', path])).toMatch(/^2 .*is a zip archive\. Extract/)
 })
 
-test('--except takes a list, and a skip at a time that is a little late names the instant before it', async () => {
+test('--except accepts a list, and skip suggests nearby occurrences for an inexact time', async () => {
   await said('calendar set one 2050-03-01')
   await said('calendar set two 2050-03-02')
   await said(
@@ -171,13 +171,13 @@ test('--except takes a list, and a skip at a time that is a little late names th
   )
 })
 
-test('a rule that has ended says why its task is not made', async () => {
+test('schedule explains why an expired RRULE creates no task', async () => {
   expect(await said('schedule over --anyway --id over --rrule FREQ=DAILY;BYHOUR=9;UNTIL=20200101')).toMatch(
     /not restarted: over\n.*its schedule ends in the past/,
   )
 })
 
-test('calendar set chooses events, and reports what it took and left out', async () => {
+test('calendar set filters events and reports which were imported or ignored', async () => {
   const words = ['calendar', 'set', 'chosen', '--file', '-']
   const list = '2050-01-17,"King, Jr.",Federal\n2050-02-14,Valentine,Observance\n2050-12-25,Christmas,Federal'
   expect((await said([...words, '--exclude', 'King, Jr.'], list)).split('\n').slice(2, -1)).toEqual([

@@ -22,7 +22,7 @@ const MAIN = join(import.meta.dirname, '..', '..', '..', 'src', 'cli', 'main.ts'
 const folder = mkdtempSync(join(tmpdir(), 'carillon-complete-'))
 afterAll(() => rmSync(folder, { recursive: true }))
 
-/** A `carillon` on the PATH that answers as a node with two tasks would have it. */
+/** A fake `carillon` on the PATH that completes a fixed list of task ids. */
 writeFileSync(join(folder, 'stand-in'), '')
 writeFileSync(
   join(folder, 'carillon'),
@@ -44,8 +44,8 @@ const values = async (...words: string[]) =>
     await candidatesOf(words, async kind => (kind === 'task' ? [['t-1', '']] : [['email.send', '']]))
   ).values.map(([value]) => value)
 
-describe('the words of', () => {
-  test('commands', async () => {
+describe('completion candidates', () => {
+  test('include commands', async () => {
     expect(await values('')).toEqual(expect.arrayContaining(['up', 'schedule', 'import', 'completion']))
     expect(await values('re')).toEqual(['resume', 'retry', 'restore', 'recover'])
     expect(await values('import', '')).toEqual(SOURCES)
@@ -53,14 +53,14 @@ describe('the words of', () => {
     expect(await values('--v')).toEqual(['--version'])
   })
 
-  test('options, those that were given left out', async () => {
+  test('include options that were not given yet', async () => {
     expect(await values('ls', '--s')).toEqual(['--state'])
     expect(await values('ls', '--state', 'dead', '--s')).toEqual([])
     expect(await values('schedule', 'x', '--tag', 'a', '--ta')).toEqual(['--tag'])
     expect(await values('import', 'crontab', '--dr')).toEqual(['--dry-run'])
   })
 
-  test('values: choices, zones, ids, handlers, also after =', async () => {
+  test('include choices, time zones, ids and handlers, also after =', async () => {
     expect(await values('ls', '--state', 'pa')).toEqual(['paused'])
     expect(await values('ls', '--state=pa')).toEqual(['--state=paused'])
     expect(await values('preview', '--tz', 'Europe/Par')).toEqual(['Europe/Paris'])
@@ -71,7 +71,7 @@ describe('the words of', () => {
     expect(await values('completion', 'f')).toEqual(['fish'])
   })
 
-  test('paths are left to the shell', async () => {
+  test('leave paths to the shell', async () => {
     const paths = async (...words: string[]) => (await candidatesOf(words, async () => [])).paths
     expect(await paths('up', '--handlers', '')).toBe('file')
     expect(await paths('up', '--crontab', 'x')).toBe('file')
@@ -81,7 +81,7 @@ describe('the words of', () => {
   })
 })
 
-test('ids and handlers come from the node; a node that is slow, gone or broken is left out in silence', async () => {
+test('completion gets ids and handlers from the node and silently ignores a slow or failing node', async () => {
   const node = new FakeNode()
   await node.schedule([
     { id: 'alpha', name: 'report' },
@@ -124,7 +124,7 @@ test('completion prints each script', async () => {
 
 describe('bash', () => {
   const bash = (line: string): string[] => {
-    // As readline splits words: also at : and =.
+    // Split words as readline does, including at : and =.
     const words = line.split(/([ :=])/).filter(word => word !== ' ' && word !== '')
     if (line.endsWith(' ')) words.push('')
     const script = `source '${folder}/script.bash'; COMP_LINE=$1; COMP_POINT=\${#1}; shift; COMP_WORDS=("$@"); COMP_CWORD=$(($#-1)); _carillon; printf '%s\\n' "\${COMPREPLY[@]}"`
@@ -147,7 +147,7 @@ describe('bash', () => {
 })
 
 describe.runIf(has('zsh'))('zsh', () => {
-  test('completes with what its own functions are given', () => {
+  test('passes candidates to the zsh completion functions', () => {
     const script = `
       compdef() { :; }
       compadd() { while [[ $1 != -a ]]; do shift; done; print -l -- "\${(P@)2}"; }

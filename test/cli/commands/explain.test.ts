@@ -21,7 +21,7 @@ class Told extends FakeNode {
   }
 }
 
-test('all times are those of one zone, and all nodes have their short names', async () => {
+test('explain shows all times in one time zone and abbreviates node ids', async () => {
   const { out } = await carillon(['explain', 'nightly'], { node: new Told(), zone: 'Asia/Kolkata' })
   expect(out.split('\n')).toEqual([
     'nightly, 2026-11-27 17:30:00: ran',

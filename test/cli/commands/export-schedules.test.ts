@@ -1,11 +1,13 @@
-/** An export and its import, of tasks with rules, calendars, skips, first runs, quiet minutes, backfills and `when`. */
+/**
+ * Tests export and import of tasks with RRULEs, calendars, skips, first runs, automatic jitter, backfills and `when`.
+ */
 
 import { expect, test } from 'vitest'
 import { fileOf, realNode } from './real-node.ts'
 
 const DATES = ['2050-12-25 Noël', '2050-12-31T12:00..18:00', '2050-07-14T10:00Z..2050-07-14T11:00Z']
 
-test('the store that imports them has the same schedules, and its own freeze', async () => {
+test('an import reproduces the schedules but not the freeze', async () => {
   const ran: string[] = []
   const [from, to] = [
     await realNode({ work: () => undefined }),
@@ -51,7 +53,7 @@ test('the store that imports them has the same schedules, and its own freeze', a
   expect(ran.sort()).toEqual(['owed false', 'past true'])
 })
 
-test('a calendar that is there stays, and that is said', async () => {
+test('an import keeps an existing calendar and warns that it differs', async () => {
   const { node, cli } = await realNode({ work: () => undefined })
   await node.calendars.set('france', { dates: '2050-07-14' })
   const lines = [

@@ -1,4 +1,4 @@
-/** What is exported from one node, and scheduled at another, is the same there. */
+/** Tests that tasks are unchanged after an export from one node and an import into another. */
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
@@ -62,14 +62,14 @@ const KINDS = [
   { name: 'double', after: '1h' },
 ]
 
-test('tasks of all kinds go to another node and back', async () => {
+test('tasks of all kinds round-trip through another node', async () => {
   const { tasks } = (await here.request('POST', '/v1/tasks', KINDS)).body as { tasks: { status: string }[] }
   expect(tasks.map(({ status }) => status)).toEqual(KINDS.map(() => 'created'))
   await here.node.pause('held')
   await here.node.pause('held-once')
   await here.request('POST', '/v1/tasks', { id: 'dead', name: 'fail', retry: false })
   await here.request('GET', '/v1/tasks/dead/result?wait=10s')
-  // Kept for its key: scheduled again, an order would be charged again.
+  // This completed task is retained for its deduplication key. Running it again would charge the order twice.
   const paid = await here.node.schedule({ name: 'double', key: 'paid', payload: 1 })
   await paid.result()
 
@@ -94,7 +94,7 @@ test('tasks of all kinds go to another node and back', async () => {
   expect(ended.map(({ id }) => id)).toContain(paid.id)
 })
 
-test('the runs that a limited task has had count at the other node, too; one that has the task counts on', async () => {
+test('the occurrence count of a task with max survives export and import', async () => {
   await here.node.schedule({ id: 'count', name: 'double', every: '100ms', max: 1000 })
   while (((await here.node.task('count'))?.occurrences ?? 0) < 3)
     await new Promise(resolve => setTimeout(resolve, 20))
@@ -111,7 +111,7 @@ test('the runs that a limited task has had count at the other node, too; one tha
   })
 })
 
-test('100,000 tasks are exported as fast as they are read, and none is held', async () => {
+test('an export of 100,000 tasks streams with backpressure', async () => {
   const node = new FakeNode()
   await node.schedule([{ id: 'one', name: 'report', every: '1h' }])
   const [task] = node.tasksById.values()

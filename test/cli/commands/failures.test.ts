@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { carillon } from '../fake-node.ts'
 
-test('lists failures by their errors, and drives them again', async () => {
+test('failures groups failed tasks by error, and retry reruns them', async () => {
   const { code, out } = await carillon(['failures'])
   expect(code).toBe(0)
   expect(out).toMatch(/COUNT +HANDLER +LATEST +ID +ERROR\n +3 +report +now +f00 +Error: no luck\n/)
@@ -17,7 +17,7 @@ test.each([
   [['retry', 'a', '--payload', '1', '--merge', '{}'], '--payload cannot be combined with --merge'],
   [['failures', '--since', 'lately'], '--since'],
   [['retry', 'a', '--payload', '{'], '--payload'],
-])('%j is refused', async (argv, message) => {
+])('%j is rejected', async (argv, message) => {
   const { code, err } = await carillon(argv)
   expect([code, err.includes(message)]).toEqual([2, true])
 })

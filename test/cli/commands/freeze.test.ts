@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { createHttpClient } from '../../../src/index.ts'
 import { realNode } from './real-node.ts'
 
-test('freeze names what it waits for, status tells of it, and thaw lets what waited start', async () => {
+test('freeze lists the runs it waits for, status shows the freeze, and thaw starts waiting tasks', async () => {
   const [entered, held] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const hold = (): Promise<void> => {
     entered.resolve()
@@ -28,7 +28,7 @@ test('freeze names what it waits for, status tells of it, and thaw lets what wai
   expect((await cli('thaw')).out).toBe('The mesh was not frozen.\n')
 })
 
-test('a freeze without an end is refused, with what to write', async () => {
+test('a freeze with a missing or excessive duration is rejected with a hint', async () => {
   const { cli } = await realNode({})
   expect(await cli('freeze')).toMatchObject({ code: 2, err: expect.stringContaining('--for 1h') })
   expect(await cli('freeze', '--for', '5w')).toMatchObject({
@@ -37,7 +37,7 @@ test('a freeze without an end is refused, with what to write', async () => {
   })
 })
 
-test('the HTTP client has the same calls', async () => {
+test('the HTTP client supports freeze, frozen and thaw', async () => {
   const { node } = await realNode({})
   const client = createHttpClient({ url: node.http?.url ?? '', token: node.http?.token ?? '' })
   const freeze = await client.freeze({ for: '1h', why: 'a test' })
@@ -45,7 +45,7 @@ test('the HTTP client has the same calls', async () => {
   expect(await client.thaw()).toEqual({ thawed: true, silent: [] })
 })
 
-test('commands after which a run is expected, lists and exports tell of a freeze', async () => {
+test('schedule, backfill, trigger, ls and export warn about a freeze', async () => {
   const { node, cli } = await realNode({ work: () => 7 })
   await node.freeze({ for: '1h', why: 'the database moves' })
   for (const command of [

@@ -19,7 +19,7 @@ export async function realNode(
   return { node, cli: (...argv) => carillon(argv, { env, nodes: SYSTEM_NODES, now: Date.now, sleep }) }
 }
 
-/** The path of a file with that text, until the end of the test. */
+/** Writes the text to a file that is deleted after the test, and returns its path. */
 export function fileOf(text: string): string {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-cli-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))

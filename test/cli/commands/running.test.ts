@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW, run } from '../fake-node.ts'
 
-/** What runs right now, and what ended of one task. */
+/** Tests how `carillon runs` lists running and finished runs. */
 
 const NODE = '12D3KooWabcdefghQk3vXz8T'
 
@@ -21,7 +21,7 @@ async function nodeWithRuns(): Promise<FakeNode> {
   return node
 }
 
-test('what runs now is listed with its start, node, worker and attempt, the longest first', async () => {
+test('running runs are listed oldest first with start time, node, worker and attempt', async () => {
   const node = await nodeWithRuns()
   const { code, out } = await carillon(['runs', '--state', 'running'], { node })
   expect([code, ...out.split('\n')]).toEqual([
@@ -46,7 +46,7 @@ test('what runs now is listed with its start, node, worker and attempt, the long
   ])
 })
 
-test('the runs of one task are chosen by how they ended', async () => {
+test("a task's runs can be filtered by state", async () => {
   const node = new FakeNode()
   await node.schedule(['a', 'b'].map(id => ({ id, name: 'report', every: '1h' })))
   const error = { name: 'Error', message: 'no luck' }
@@ -63,7 +63,7 @@ test('the runs of one task are chosen by how they ended', async () => {
   )
 })
 
-test('of shell commands that run now it is told which ones they are', async () => {
+test('running shell tasks show their command', async () => {
   const node = new FakeNode()
   await node.schedule([{ id: 'c', command: '/usr/bin/backup' }])
   const open = [run({ id: 'c@1', task: 'c', name: 'command', state: 'running', endedAt: null })]
@@ -72,7 +72,7 @@ test('of shell commands that run now it is told which ones they are', async () =
   expect(out).toMatch(/ TASK +COMMAND .*\n.* c +\/usr\/bin\/backup /)
 })
 
-test('runs of shell commands say which one it was, with one call for each task, and at most 50', async () => {
+test('finished shell runs show their command, with one lookup per task and at most 50', async () => {
   const node = new FakeNode()
   const { task } = node
   const asked: string[] = []

@@ -14,8 +14,8 @@ const file = (name: string, text: string | Uint8Array): string => {
   return path
 }
 
-describe('one task', () => {
-  test('is scheduled as the flags say', async () => {
+describe('scheduling one task', () => {
+  test('applies the flags', async () => {
     const node = new FakeNode()
     const { code, out, err } = await carillon(
       [
@@ -45,7 +45,7 @@ describe('one task', () => {
     })
   })
 
-  test('says how it reads a pattern that may be Quartz’s', async () => {
+  test('warns about a pattern that may use Quartz weekday numbers', async () => {
     const node = new FakeNode()
     const cron = '0 0 9 ? * 2-6'
     const { err, code } = await carillon(['schedule', 'report', '--cron', cron], { node })
@@ -54,14 +54,14 @@ describe('one task', () => {
     expect((await carillon(['preview', '0 0 9 ? * MON'])).err).toBe('')
   })
 
-  test('offers no duration that it would refuse', async () => {
+  test('suggests only valid duration formats', async () => {
     const { err } = await carillon(['schedule', 'report', '--after', '10x'], { node: new FakeNode() })
     expect(err).toMatch(
       /^carillon: --after is '10x'\. Expected a duration like '500ms', .* \(ISO 8601\)\.\n$/,
     )
   })
 
-  test('says that its instant is past', async () => {
+  test('reports a due time in the past', async () => {
     const at = (text: string) => carillon(['schedule', 'report', '--at', text], { node: new FakeNode() })
     expect((await at('yesterday')).out).toMatch(/^scheduled \S+, due 1d 12h ago \(2026-11-26 00:00:00\)\n/)
     expect((await at('now')).out).not.toContain('due')
@@ -76,7 +76,7 @@ describe('one task', () => {
     expect(node.tasksById.get('b')?.payload).toEqual(['stdin'])
   })
 
-  test('reads a payload as editors save it, and changes nothing of it', async () => {
+  test('accepts a payload file with a BOM and never alters the payload', async () => {
     const node = new FakeNode()
     const bom = file('bom.json', '\ufeff{"to":"M\u00fcller"}\r\n')
     await carillon(['schedule', 'report', '--id', 'a', '--payload-file', bom], { node })
@@ -93,7 +93,7 @@ describe('one task', () => {
     expect([wrong.code, long.code, node.tasksById.size]).toEqual([2, 2, 1])
   })
 
-  test('takes a local time in the zone of this machine, and says so; an offset or --tz needs no word', async () => {
+  test("reports that it uses the machine's time zone unless an offset or --tz is given", async () => {
     const node = new FakeNode()
     const local = await carillon(['schedule', 'report', '--id', 'a', '--at', '2026-12-01T09:00'], {
       node,
@@ -113,7 +113,7 @@ describe('one task', () => {
     expect(node.tasksById.get('d')?.nextAt).toBe(NOW + 5000)
   })
 
-  test('says whether it was new, changed or there already', async () => {
+  test('reports whether the task was created, replaced or unchanged', async () => {
     const node = new FakeNode()
     const of = (every: string) => carillon(['schedule', 'report', '--id', 'x', '--every', every], { node })
     expect((await of('1h')).out).toContain('scheduled x')
@@ -121,14 +121,14 @@ describe('one task', () => {
     expect((await of('2h')).out).toContain('replaced x')
   })
 
-  test('a shell command is one', async () => {
+  test('accepts a shell command', async () => {
     const node = new FakeNode()
     const { code } = await carillon(['schedule', '--command', 'uname -s', '--id', 'u'], { node })
     expect(code).toBe(0)
     expect(node.tasksById.get('u')).toMatchObject({ name: 'command', payload: { command: 'uname -s' } })
   })
 
-  test('an unknown handler is refused with the nearest name, and taken with --anyway', async () => {
+  test('rejects an unknown handler with a suggestion, unless --anyway is passed', async () => {
     const node = new FakeNode()
     const { code, err } = await carillon(['schedule', 'email.sned'], { node })
     expect(code).toBe(1)
@@ -159,7 +159,7 @@ describe('one task', () => {
     [['--every', '1h', '--cron', '@daily'], /only one of/],
     [['--command', 'ls'], /schedule needs exactly one of/],
     [['--wait-max', 'x'], /--wait-max is 'x'/],
-  ])('%j is refused in one line, with exit code 2', async (flags, why) => {
+  ])('%j is rejected with a one-line error and exit code 2', async (flags, why) => {
     const { code, out, err } = await carillon(['schedule', 'report', ...flags])
     expect(err).toMatch(why)
     expect(err).toMatch(/^carillon: [^\n]+\n$/)
@@ -196,7 +196,7 @@ describe('one task', () => {
 })
 
 describe('a file of tasks', () => {
-  test('is an array, or a task on each line; each refusal is named', async () => {
+  test('can be a JSON array or NDJSON, and each rejected task is reported', async () => {
     const node = new FakeNode()
     const array = file(
       'a.json',
@@ -215,7 +215,7 @@ describe('a file of tasks', () => {
     expect([...node.tasksById.keys()]).toEqual(['a', 'b', 'c'])
   })
 
-  test('may have its tasks over several lines, as jq and editors write them', async () => {
+  test('can contain pretty-printed tasks', async () => {
     const node = new FakeNode()
     const task = (id: string) => ({ id, name: 'report', payload: { lines: ['a', 'b'] }, after: '1h' })
     const pretty = ['a', 'b'].map(id => JSON.stringify(task(id), null, 2)).join('\n')
@@ -227,7 +227,7 @@ describe('a file of tasks', () => {
     expect(node.tasksById.get('c')?.payload).toEqual({ lines: ['a', 'b'] })
   })
 
-  test('tells of the first refusals only, if a whole file is wrong', async () => {
+  test('with many invalid tasks reports only the first 20', async () => {
     const stdin = '{"name":"report","every":"never"}\n'.repeat(30)
     const { code, err, out } = await carillon(['schedule', '--file', '-'], { stdin })
     expect([code, out]).toEqual([1, expect.stringContaining('30 rejected')])
@@ -235,7 +235,7 @@ describe('a file of tasks', () => {
     expect(err).toMatch(/carillon: 10 more tasks were rejected\. Use --json to list them all\.\n$/)
   })
 
-  test('of a node that refuses whole lists, each refusal still has its task', async () => {
+  test('gets per-task errors even if the node rejects whole batches', async () => {
     const node = new FakeNode()
     const one = node.schedule.bind(node)
     node.schedule = async tasks => {
@@ -259,13 +259,13 @@ describe('a file of tasks', () => {
     ['{"name":"report"}\nnope', /:2 is not valid JSON/],
     ['[1]', /Task 1 of .* must be a JSON object/],
     ['[{"name":"reprot"}]', /Did you mean report/],
-  ])('%j is refused', async (text, why) => {
+  ])('%j is rejected', async (text, why) => {
     const { code, err } = await carillon(['schedule', '--file', file('bad.json', text)])
     expect(err).toMatch(why)
     expect(code).toBeGreaterThan(0)
   })
 
-  test('many tasks go in parts, with a bar on a terminal when it takes long', async () => {
+  test('is sent in batches, with a progress bar on a terminal if it is slow', async () => {
     const node = new FakeNode()
     const tasks = Array.from({ length: 1200 }, (_, i) => ({ id: `t${i}`, name: 'report' }))
     let now = NOW

@@ -14,7 +14,7 @@ async function nodeWith(...tasks: object[]): Promise<FakeNode> {
 const LONG = 'x'.repeat(200)
 
 describe('ls', () => {
-  test('shows id, name, state, next and schedule, what is due next first', async () => {
+  test('shows id, name, state, next run and schedule, sorted by due time', async () => {
     const node = await nodeWith(
       { id: 'nightly', name: 'report', cron: '30 2 * * *', tz: 'Europe/Paris', tags: ['a'] },
       { id: 'often', name: 'email.send', every: '90s' },
@@ -29,7 +29,7 @@ describe('ls', () => {
     ])
   })
 
-  test('shows what a line of a crontab runs, also in a narrow terminal', async () => {
+  test('shows the command of a crontab task, even in a narrow terminal', async () => {
     const node = new FakeNode()
     const stdin = '*/15 * * * * /usr/local/bin/collect --all >/dev/null 2>&1\n@daily backup\n'
     await carillon(['import', 'crontab', '-'], { node, stdin })
@@ -44,7 +44,7 @@ describe('ls', () => {
     expect((await carillon(['ls'], { node, columns: 80 })).out).toMatch(/NAME .*COMMAND\n.*\/usr\/loc/)
   })
 
-  test('tells failing tasks from healthy ones, and what runs, waits or is tried again from what is to come', async () => {
+  test('distinguishes failing, running, queued, retrying and scheduled tasks', async () => {
     const node = await nodeWith(
       ...['fine', 'broken', 'worse'].map(id => ({ id, name: 'report', every: '1h', anchor: NOW })),
       ...['runs', 'again', 'due'].map(id => ({ id, name: 'report' })),
@@ -76,7 +76,7 @@ describe('ls', () => {
     )
   })
 
-  test('filters, and says when nothing fits', async () => {
+  test('applies filters and reports when nothing matches', async () => {
     const node = await nodeWith({ id: 'a', name: 'report', tags: ['x'] }, { id: 'b', name: 'email.send' })
     expect((await carillon(['ls', '--tag', 'x'], { node })).out).toMatch(/^ID .*\na /s)
     expect((await carillon(['ls', '--name', 'email.send'], { node })).out).not.toContain('\na ')
@@ -85,7 +85,7 @@ describe('ls', () => {
     expect((await carillon(['ls'], { node: new FakeNode() })).out).toContain('carillon schedule --help')
   })
 
-  test('never cuts an id where there is no terminal, and never passes its width where there is one', async () => {
+  test('never truncates ids in piped output and never exceeds the terminal width', async () => {
     const node = await nodeWith({ id: LONG, name: LONG, every: '1h' }, { id: 'b', name: 'report', at: NOW })
     expect((await carillon(['ls'], { node })).out).toContain(LONG)
     for (const columns of [40, 60, 80, 109, 110, 200]) {
@@ -139,7 +139,7 @@ describe('show and runs', () => {
     expect((await carillon(['show', 't'], { node })).out.match(/^ {2}line$/gm)).toHaveLength(40)
   })
 
-  test('show what the last command printed, also if it succeeded, or if it was another run that failed', async () => {
+  test('show the output of the last command, even if it succeeded or an earlier run failed', async () => {
     const node = await nodeWith({ id: 't', name: 'command', payload: { command: 'check' }, every: '1h' })
     const result = { exitCode: 0, stdout: 'table a\n  3 rows \x1b[31mfine\n', stderr: 'slow\n' }
     const failed = run({
@@ -159,7 +159,7 @@ describe('show and runs', () => {
     expect(long.match(/^ {2}line$/gm)).toHaveLength(39)
   })
 
-  test('show all of a task, its runs and its last error', async () => {
+  test("show a task's details, runs and last error", async () => {
     const node = await nodeWith({
       id: 't',
       name: 'report',
@@ -192,7 +192,7 @@ describe('show and runs', () => {
     })
   })
 
-  test('show still the runs of a task that has ended, and refuse an id that never was', async () => {
+  test('show the runs of a finished task and reject an unknown id', async () => {
     const node = new FakeNode()
     node.runsById.set('over', [run({})])
     expect((await carillon(['show', 'over'], { node })).out).toContain(
@@ -220,7 +220,7 @@ describe('show and runs', () => {
 })
 
 describe('logs', () => {
-  test('print lines with their time, harmless to a terminal', async () => {
+  test('prints timestamped lines and escapes control characters', async () => {
     const node = await nodeWith({ id: 't', name: 'report' })
     node.logLines.push({ run: 't@1', at: NOW, line: 'hello \x1b]0;title\x07' })
     const { out } = await carillon(['logs', 't'], { node })
@@ -230,7 +230,7 @@ describe('logs', () => {
     expect((await carillon(['logs', 'silent@1'], { node })).code).toBe(0)
   })
 
-  test('print what shell commands printed, the latest run last', async () => {
+  test('prints shell command output, oldest run first', async () => {
     const node = await nodeWith({ id: 't', name: 'command', payload: { command: 'check' }, every: '1h' })
     const error = { name: 'CommandFailed', message: 'exit code 1: oops', stderr: 'oops\n' }
     node.runsById.set('t', [
@@ -247,7 +247,7 @@ describe('logs', () => {
     ])
   })
 
-  test('--follow tells also what a command prints as the last thing of its task', async () => {
+  test("--follow includes the output of a task's final run", async () => {
     const node = await nodeWith({ id: 't', name: 'command', payload: { command: 'check' } })
     const { out } = await carillon(['logs', 't', '--follow', '--json'], {
       node,
@@ -260,7 +260,7 @@ describe('logs', () => {
   })
 
   test.each([['none'], ['none@17'], ['none', '--follow']])(
-    'of a task that never was end with 1: %j',
+    'exits with 1 for an unknown task: %j',
     async (...argv) => {
       const { code, out, err } = await carillon(['logs', ...argv], {
         node: await nodeWith({ id: 't', name: 'report' }),
@@ -293,7 +293,7 @@ describe('logs', () => {
 })
 
 describe('commands that change tasks', () => {
-  test('takes several ids, goes on after a refusal, and fails at the end', async () => {
+  test('accept several ids, continue after a rejection and then fail', async () => {
     const node = await nodeWith(
       { id: 'a', name: 'report', every: '1h' },
       { id: 'b', name: 'report', every: '1h' },
@@ -314,7 +314,7 @@ describe('commands that change tasks', () => {
     expect(cancelled.code).toBe(1)
   })
 
-  test('--all takes those that the filters name, and that have not ended', async () => {
+  test('--all selects unfinished tasks that match the filters', async () => {
     const tasks = Array.from({ length: 100 }, (_, i) => ({ id: `t${i}`, name: i < 70 ? 'report' : 'mail' }))
     const node = await nodeWith(...tasks)
     const { pause } = node
@@ -343,14 +343,14 @@ describe('commands that change tasks', () => {
     [['a', '--all'], /cancel needs either task IDs or --all/],
     [['a', '--tag', 'b'], /--tag requires --all/],
     [['--tag', 'b'], /--tag requires --all/],
-  ])('cancel %j is refused, as it could end more than was meant', async (argv, why) => {
+  ])('cancel %j is rejected because it could cancel unintended tasks', async (argv, why) => {
     const { code, err } = await carillon(['cancel', ...argv], {
       node: await nodeWith({ id: 'a', name: 'report' }),
     })
     expect([code, err]).toEqual([2, expect.stringMatching(why)])
   })
 
-  test('trigger tells the run, and waits for all with --wait', async () => {
+  test('trigger prints the run id, and the result with --wait', async () => {
     const node = await nodeWith({ id: 'a', name: 'report', every: '1h' })
     node.results = [run({ result: 5 })]
     const { out, code } = await carillon(['trigger', 'a', '--wait'], { node })
@@ -360,7 +360,7 @@ describe('commands that change tasks', () => {
     expect((await carillon(['trigger', 'a', '--wait'], { node })).code).toBe(1)
   })
 
-  test('retry says why not', async () => {
+  test('retry explains a rejection', async () => {
     const node = await nodeWith({ id: 'a', name: 'report' })
     const { code, err } = await carillon(['retry', 'a'], { node })
     expect(code).toBe(1)
@@ -370,7 +370,7 @@ describe('commands that change tasks', () => {
     })
   })
 
-  test('a node that is gone ends the command at the first id', async () => {
+  test('stop at the first id if the node is unreachable', async () => {
     const node = new FakeNode()
     node.pause = async () => {
       throw new CarillonError('UNREACHABLE' as never, 'nobody answers at http://127.0.0.1:1')
@@ -381,12 +381,12 @@ describe('commands that change tasks', () => {
   })
 })
 
-test('status is short', async () => {
+test('status prints a short summary', async () => {
   const { out, code } = await carillon(['status'])
   expect(code).toBe(0)
   expect(out).toMatch(/^node +up for 1h, since 2026-11-27 11:00:00$/m)
   expect(out).toMatch(/^handlers +command, email.send, report$/m)
-  // It may be a database as well.
+  // The label is "storage" because the store can also be a database.
   expect(out).toMatch(/^storage +s-1, durable \(sync\), 4\.7 GiB free$/m)
   expect(out).toContain("No worker has the handler 'gone': 2 waiting")
   expect(out.split('\n').length).toBeLessThan(12)
@@ -411,7 +411,7 @@ describe('preview', () => {
     expect(addresses).toEqual([])
   })
 
-  test('shows what a DST night does', async () => {
+  test('honours --dst-gap', async () => {
     const now = () => Date.UTC(2026, 2, 28, 12)
     const of = (gap: string) =>
       carillon(['preview', '30 2 * * *', '--tz', 'Europe/Paris', '--count', '1', '--dst-gap', gap], { now })
@@ -419,7 +419,7 @@ describe('preview', () => {
     expect((await of('shift')).out).toContain('2026-03-29 03:30:00')
   })
 
-  test('asks the node for a task, and knows intervals', async () => {
+  test('supports task ids and intervals', async () => {
     const node = await nodeWith(
       { id: 'a', name: 'report', every: '1h', max: 2 },
       { id: 'b', name: 'report', at: NOW + 5 },
@@ -440,7 +440,7 @@ describe('preview', () => {
     [['* * * * *', '--tz', 'Paris'], /Paris/],
     [['* * * * *', '--count', '0'], /--count is '0'/],
     [['--every', 'x'], /--every is 'x'/],
-  ])('refuses %j', async (argv, why) => {
+  ])('rejects %j', async (argv, why) => {
     const { code, err } = await carillon(['preview', ...argv])
     expect(err).toMatch(why)
     expect(err.split('\n')).toHaveLength(2)

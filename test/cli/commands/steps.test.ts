@@ -1,4 +1,6 @@
-/** What commands tell of runs with steps: enough for somebody who knows nothing of them, and is in a hurry. */
+/**
+ * Tests how commands display runs with steps. The output must make sense to an operator who does not know the workflow.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { RunView, StepView, TaskView } from '../../../src/model/task/views.ts'
@@ -48,7 +50,7 @@ async function nodeWith(open: RunView, fields: Partial<TaskView> = {}): Promise<
 describe('a run that waits for a message', () => {
   const approval = waiting([{ name: 'approved', until: NOW + 24 * HOUR }])
 
-  test('says so in lists, and in what column the next instant would be', async () => {
+  test('shows the awaited message in ls and runs', async () => {
     const node = await nodeWith(approval)
     expect((await carillon(['ls'], { node })).out).toMatch(/^order-17 +report +waiting +message approved +/m)
     expect((await carillon(['ls', '--state', 'waiting'], { node })).out).toContain('order-17')
@@ -57,7 +59,7 @@ describe('a run that waits for a message', () => {
     )
   })
 
-  test('shows what is done, until when it waits, and the command that lets it go on', async () => {
+  test('shows its completed steps, its deadline and the command that resumes it', async () => {
     const { out } = await carillon(['show', 'order-17'], { node: await nodeWith(approval) })
     expect(
       out
@@ -78,7 +80,7 @@ describe('a run that waits for a message', () => {
     ])
   })
 
-  test('names the run where others of its task are open, the message as a word of a shell, and the pause', async () => {
+  test('gets hints with the exact run id, a shell-quoted message name and resume if paused', async () => {
     const odd = waiting([{ name: "it's\x1b[2J fine#2" }])
     const node = await nodeWith(odd, {
       state: 'paused',
@@ -114,19 +116,19 @@ test.each([
     /waiting for 2 of 3 tasks, 1 failed/,
     /carillon show a .*\n.*carillon show b /,
   ],
-] as const)('a run that waits for %o', async (step, inRuns, inShow) => {
+] as const)('runs and show describe a wait for %o', async (step, inRuns, inShow) => {
   const node = await nodeWith(waiting([step]))
   expect((await carillon(['runs', 'order-17'], { node })).out).toMatch(inRuns)
   expect((await carillon(['show', 'order-17'], { node })).out).toMatch(inShow)
 })
 
-test('a timeout of the task that comes before the end of the wait is told of', async () => {
+test('show mentions a task timeout that precedes the end of the wait', async () => {
   const run = waiting([{ name: 'approved', until: NOW + 24 * HOUR }], { wakeAt: NOW + HOUR })
   const { out } = await carillon(['show', 'order-17'], { node: await nodeWith(run) })
   expect(out).toContain('automatically in 1h (2026-11-27 13:00:00), when the task times out')
 })
 
-test('a run that failed shows what it had done and undone', async () => {
+test('a failed run shows its completed and compensated steps', async () => {
   const undo: StepView = { name: 'charge', kind: 'undo', state: 'completed', endedAt: NOW }
   const error = { name: 'Error', message: 'no flight' }
   const failed = run({
@@ -143,7 +145,7 @@ test('a run that failed shows what it had done and undone', async () => {
   expect(out).toContain(`carillon retry order-17@${NOW}`)
 })
 
-test('a run without steps is shown as before', async () => {
+test('a run without steps has no steps section', async () => {
   const plain = run({ id: `order-17@${NOW}`, task: 'order-17' })
   expect(
     (await carillon(['show', 'order-17'], { node: await nodeWith(plain, { open: [] }) })).out,
@@ -151,7 +153,7 @@ test('a run without steps is shown as before', async () => {
 })
 
 describe('send', () => {
-  test('gives the run its message, as JSON, or null', async () => {
+  test('delivers the message with a JSON value or null', async () => {
     const node = await nodeWith(waiting([{ name: 'approved' }]))
     const { code, out } = await carillon(['send', 'order-17', 'approved', '{"by":"ann"}'], { node })
     expect([code, out]).toEqual([
@@ -173,12 +175,12 @@ describe('send', () => {
     ],
     ['paid', ''],
     ['cancelled', ''],
-  ])('of the message %s, where another one may be meant, says: %j', async (name, warning) => {
+  ])('checks the message name %s against the awaited names and warns: %j', async (name, warning) => {
     const waits = waiting([{ name: 'paid#2' }, { name: 'cancelled' }, { kind: 'sleep', name: 'sleep' }])
     const node = await nodeWith({ ...waits, id: `order-17@${NOW}` })
     const { send } = node
     node.send = (...message) => {
-      // It goes on at once, and waits for another one.
+      // The run resumes immediately and waits for another message.
       const next = waiting([{ name: 'shipped' }], { id: `order-17@${NOW}` })
       node.tasksById.set('order-17', { ...(node.tasksById.get('order-17') as TaskView), open: [next] })
       return send.apply(node, message)
@@ -187,7 +189,7 @@ describe('send', () => {
     expect([code, err]).toEqual([0, warning])
   })
 
-  test('sends nothing that is no JSON, and says what to write instead', async () => {
+  test('rejects invalid JSON with a hint', async () => {
     const node = await nodeWith(waiting([{ name: 'approved' }]))
     const { code, err } = await carillon(['send', 'order-17', 'approved', 'ann'], { node })
     expect([code, err]).toEqual([2, expect.stringMatching(/a JSON string needs its own double quotes/)])

@@ -19,7 +19,7 @@ function nodeWith(...events: MeshEvent[]): FakeNode {
   return node
 }
 
-test('prints a line for each event, whatever its texts have', async () => {
+test('watch prints one line per event and escapes control characters', async () => {
   const node = nodeWith(
     { type: 'scheduled', task: 'm', name: 'mail', nextAt: NOW + 60_000, at: NOW, node: 'n1' },
     { ...ABOUT, type: 'start' },
@@ -42,7 +42,7 @@ test('prints a line for each event, whatever its texts have', async () => {
   expect(lines[6]).toContain('12 events were dropped')
 })
 
-test('says of steps how they ended, and what a run waits for', async () => {
+test('watch shows step outcomes and waits', async () => {
   const step = { ...ABOUT, type: 'step', step: 'charge', kind: 'step' } as const
   const node = nodeWith(
     { ...step, state: 'retrying', nextAt: NOW + 5000, error: { name: 'Error', message: 'busy' } },
@@ -64,7 +64,7 @@ test('says of steps how they ended, and what a run waits for', async () => {
   ])
 })
 
-test('passes on what to watch, and prints JSON for programs', async () => {
+test('watch forwards its filters and supports --json', async () => {
   const event: MeshEvent = { type: 'no-worker', name: 'mail', waiting: 1, at: NOW, node: 'n1' }
   const node = nodeWith(event, event)
   const { out } = await carillon(['watch', '--type', 'run', '--type', 'no-worker', '--tag', 'eu', '--json'], {
@@ -79,7 +79,7 @@ test('passes on what to watch, and prints JSON for programs', async () => {
   expect(node.calls).toEqual(['watch {"types":["run","no-worker"],"tag":"eu"}'])
 })
 
-test('refuses a type that there is not', async () => {
+test('watch rejects an unknown event type', async () => {
   const { code, err } = await carillon(['watch', '--type', 'runs'], { node: new FakeNode() })
   expect([code, err]).toEqual([2, expect.stringContaining('runs')])
 })

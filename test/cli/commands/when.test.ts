@@ -1,4 +1,4 @@
-/** `--when` and `--jitter auto`, and what the commands tell of such tasks. */
+/** Tests `--when` and `--jitter auto`, and how commands display such tasks. */
 
 import { expect, test } from 'vitest'
 import { fileOf, realNode } from './real-node.ts'
@@ -6,7 +6,7 @@ import { fileOf, realNode } from './real-node.ts'
 const handlers = { work: (): void => undefined }
 const REPORT = ['schedule', 'work', '--id', 'report', '--when', 'load,rates']
 
-test('it is scheduled, listed, shown, previewed and explained', async () => {
+test('a task with --when is scheduled, listed, shown, previewed and explained', async () => {
   const { cli } = await realNode(handlers)
   await cli('schedule', 'work', '--id', 'load', '--cron', '@yearly')
   expect(await cli(...REPORT)).toMatchObject({
@@ -28,7 +28,7 @@ test('it is scheduled, listed, shown, previewed and explained', async () => {
   })
 })
 
-test('an exported one waits in the store that imports it', async () => {
+test('a task with --when keeps its dependencies after export and import', async () => {
   const [from, to] = [await realNode(handlers), await realNode(handlers)]
   await from.cli(...REPORT, '--max', '2')
   const { out } = await from.cli('export')
@@ -43,7 +43,7 @@ test('an exported one waits in the store that imports it', async () => {
   expect((await ran).state).toBe('completed')
 })
 
-test('--jitter auto is told by preview, and stays in an export whose line was edited', async () => {
+test('--jitter auto appears in preview and survives an edited export', async () => {
   const [from, to] = [await realNode(handlers), await realNode(handlers)]
   await from.cli('schedule', 'work', '--id', 'digest', '--cron', '0 9 * * *', '--jitter', 'auto')
   const instants = async ({ cli }: typeof from): Promise<string> =>
@@ -65,7 +65,7 @@ test.each([
   [['--when', '22:00'], /use --at/],
   [['--after', 'load'], /use --when load/],
   [['--every', '1h', '--jitter', 'automatic'], /Expected auto or/],
-])('%j is understood, or answered with what was meant', async (flags, text) => {
+])('%j is accepted or fails with a suggestion', async (flags, text) => {
   const { out, err } = await (await realNode(handlers)).cli('schedule', 'work', ...flags)
   expect(out + err).toMatch(text)
 })

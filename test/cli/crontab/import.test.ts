@@ -38,12 +38,12 @@ describe('import crontab', () => {
     ).toEqual(['backup', 'new'])
   })
 
-  test('says of a file without tasks that it has none', async () => {
+  test('reports a file without tasks', async () => {
     for (const text of ['', '# 0 1 * * * backup\n'])
       expect((await importing(new FakeNode(), text)).out).toMatch(/^Nothing to import/)
   })
 
-  test('a dry run says the same and changes nothing', async () => {
+  test('prints the same report in a dry run and changes nothing', async () => {
     const node = new FakeNode()
     await importing(node, '0 1 * * * backup\n0 2 * * * rotate\n')
     const before = JSON.stringify([...node.tasksById])
@@ -55,7 +55,7 @@ describe('import crontab', () => {
     expect(node.tasksById.size).toBe(2)
   })
 
-  test('says that commands start elsewhere than with an earlier version, once', async () => {
+  test('warns once that the working directory differs from earlier versions', async () => {
     const node = new FakeNode()
     await importing(node, '0 1 * * * backup\n')
     for (const [id, task] of node.tasksById) {
@@ -71,7 +71,7 @@ describe('import crontab', () => {
     expect(second.err).not.toContain('HOME')
   })
 
-  test('keeps what stands beside the time: input, variables, shell, zone, delay, overlap', async () => {
+  test('preserves stdin, variables, shell, time zone, delay and overlap', async () => {
     const node = new FakeNode()
     await importing(
       node,
@@ -86,7 +86,7 @@ describe('import crontab', () => {
     expect(poll).toMatchObject({ schedule: { kind: 'every', everyMs: 60_000, from: 'completion' } })
   })
 
-  test('names @reboot, users, and what the node refuses', async () => {
+  test('reports @reboot lines, user names and rejected tasks', async () => {
     const node = new FakeNode()
     const { err, out, code } = await importing(
       node,
@@ -123,14 +123,14 @@ describe('import crontab', () => {
     [['-', '--tz', 'Nowhere'], /Nowhere/],
     [['-', '--name', 'a b'], /--name is 'a b'/],
     [[], /missing required argument 'file'/],
-  ])('refuses %j with one line', async (argv, why) => {
+  ])('rejects %j with a one-line error', async (argv, why) => {
     const { code, err } = await carillon(['import', 'crontab', ...argv])
     expect(err).toMatch(why)
     expect(err.split('\n')).toHaveLength(2)
     expect(code).toBe(2)
   })
 
-  test('refuses a node that runs no commands', async () => {
+  test('fails if the node does not run commands', async () => {
     const node = new FakeNode()
     node.handlers = []
     const { code, err } = await importing(node, '* * * * * x\n')
@@ -138,7 +138,7 @@ describe('import crontab', () => {
     expect(err).toContain('Start it with `carillon up --commands`')
   })
 
-  test.each(files)('takes %s twice without a change', async file => {
+  test.each(files)('imports %s idempotently', async file => {
     const node = new FakeNode()
     const path = join(CORPUS, file)
     const first = await carillon(['import', 'crontab', path, '--json'], { node })
@@ -158,7 +158,7 @@ describe('import crontab', () => {
   })
 })
 
-describe('a line that can not be taken any more', () => {
+describe('a line that has become invalid', () => {
   test.each([
     ['* * * * * echo a', '99 * * * * echo a'],
     ['* * * * * date +\\%H%input', '* * * * * * * date +\\%H%input'],
@@ -175,7 +175,7 @@ describe('a line that can not be taken any more', () => {
     expect([...node.tasksById.keys()]).toContain(kept)
   })
 
-  test('keeps no other one', async () => {
+  test('does not prevent other tasks from being pruned', async () => {
     const node = new FakeNode()
     const other = '0 1 * * * b\n'
     await importing(node, `* * * * * echo a\n* * * * * a\n${other}`)
@@ -197,7 +197,7 @@ const crontab = fc
     lines.map(({ minute, command, skip }) => `${minute} * * * * ${skip ? '-s ' : ''}${command}`).join('\n'),
   )
 
-test('after any earlier import the plan agrees with the answers, and once carried out leaves nothing to do', async () => {
+test("an import plan matches the node's responses, and a second plan has no changes", async () => {
   await fc.assert(
     fc.asyncProperty(crontab, crontab, fc.boolean(), async (before, after, economy) => {
       const node = new FakeNode()
@@ -229,7 +229,7 @@ test('after any earlier import the plan agrees with the answers, and once carrie
   )
 })
 
-test('a name is made of the letters that an id may have', () => {
+test('an import name contains only characters that are valid in an id', () => {
   expect(importName('/etc/cron.d/my jobs')).toBe('my-jobs')
   expect(importName('-')).toBe('stdin')
   expect(importName('C:\\x\\crontab')).toBe('crontab')

@@ -1,4 +1,4 @@
-/** `init` and `install-service`: what they write, and what they refuse. deploy.long.test.ts runs what they write. */
+/** Tests the files and errors of `init` and `install-service`. deploy.long.test.ts runs the generated files. */
 
 import {
   chmodSync,
@@ -29,7 +29,7 @@ describe('init', () => {
   const init = (name: string, ...more: string[]) =>
     carillon(['init', join(folder, name), '--package', '0.1.0', '--skip-install', ...more])
 
-  test('writes a project, whose secret is its own, and stays out of git and of the image', async () => {
+  test('creates a project with a unique secret that is excluded from git and the image', async () => {
     const { code, out } = await init('My Jobs')
     expect(code).toBe(0)
     expect(out).toMatch(/cd '.*My Jobs'\n {2}npm install\n {2}npm start/)
@@ -51,7 +51,7 @@ describe('init', () => {
     expect(read('other', 'chart', 'Chart.yaml')).toContain('name: carillon')
   })
 
-  test('a tarball that --package names goes into the project, where the build of an image finds it', async () => {
+  test('copies a --package tarball into the project for image builds', async () => {
     const tarball = join(folder, 'mine.tgz')
     writeFileSync(tarball, 'packed')
     const from = (path: string) => carillon(['init', join(folder, 'a'), '--skip-install', '--package', path])
@@ -61,7 +61,7 @@ describe('init', () => {
     expect(read('a', 'vendor', 'mine.tgz')).toBe('packed')
   })
 
-  test('takes a new repository, and writes over nothing', async () => {
+  test('accepts an empty git repository and overwrites nothing', async () => {
     mkdirSync(join(folder, 'a', '.git'), { recursive: true })
     expect((await init('a')).code).toBe(0)
     writeFileSync(join(folder, 'a', 'handlers.ts'), 'mine')
@@ -77,7 +77,7 @@ describe('init', () => {
 describe('install-service', () => {
   const install = (...more: string[]) => carillon(['install-service', '--to', folder, ...more])
 
-  test('gives the flags to `up`, as systemd reads words', async () => {
+  test('passes flags to `up` with systemd quoting', async () => {
     const { out } = await install(
       ...['--print', '--quiet', '--join', 'a', '--join', 'b', '--grace', '1m', '--user', 'jobs'],
       ...['--writable', '/srv/a b', '--commands', 'date +%s', 'echo "$HOME" \\'],
@@ -92,7 +92,7 @@ describe('install-service', () => {
     expect(readdirSync(folder)).toEqual([])
   })
 
-  test('replaces another unit only when it is told to', async () => {
+  test('replaces a different unit only with --force', async () => {
     expect((await install('--name', 'jobs')).out).toContain('systemctl enable --now jobs')
     expect((await install('--name', 'jobs')).code).toBe(0)
     expect(await install('--name', 'jobs', '--quiet')).toMatchObject({
@@ -104,7 +104,7 @@ describe('install-service', () => {
     expect(read('jobs.service')).toContain('--quiet')
   })
 
-  test("says so if the service's own account can't read a file", async () => {
+  test('warns if the service account cannot read a file', async () => {
     const crontab = join(folder, 'crontab')
     writeFileSync(crontab, '')
     chmodSync(folder, 0o700)
@@ -116,7 +116,7 @@ describe('install-service', () => {
     )
   })
 
-  test("leaves the file of keys to root, and tells of folders that the service won't find", async () => {
+  test('loads the key file as a systemd credential and warns about missing directories', async () => {
     const keys = join(folder, 'store.keys')
     writeFileSync(keys, '', { mode: 0o600 })
     const { err, out } = await install('--encryption-keys', keys, '--writable', '/no/such/folder', '--print')
@@ -138,7 +138,7 @@ describe('install-service', () => {
     [['--limit', 'mail'], 'must look like HANDLER=5'],
     [['--handlers', 'none.ts'], 'Cannot find'],
     [['--label', 'a\nUser=root'], 'control character'],
-  ])('refuses %j, and writes nothing', async (flags, why) => {
+  ])('rejects %j and writes nothing', async (flags, why) => {
     expect(await install(...flags)).toMatchObject({ code: 2, err: expect.stringContaining(why) })
     expect(readdirSync(folder)).toEqual([])
   })

@@ -1,4 +1,6 @@
-/** Containers as plain processes: each has the files of the image, a folder for its volume, and ports of the loopback for its own. */
+/**
+ * Emulates containers with plain processes. Each gets the image's files, a directory as its volume, and loopback ports.
+ */
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,7 +11,7 @@ import { freePort } from '../../support/free-port.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
 
-/** Without what npm and vitest have set for this repository. */
+/** The environment without the variables that npm and vitest set. */
 export const ENV: Variables = {
   ...Object.fromEntries(
     Object.entries(process.env).filter(
@@ -48,7 +50,7 @@ export class Processes {
     return started
   }
 
-  /** Also what they have started. */
+  /** Kills the processes and their descendants. */
   killAll(): void {
     for (const group of this.#groups.splice(0))
       try {
@@ -107,7 +109,7 @@ export class Containers {
     return JSON.parse(await this.exec(host, ['carillon', 'status', '--json'])) as StatusView
   }
 
-  /** Throws for a host or a port that there is none of. What is published outside stays as it is. */
+  /** Maps container addresses to loopback ports, except for `--http-url`. Throws for an unknown host or port. */
   #mapped(self: string, word: string): string {
     if (word.startsWith('--http-url=')) return word
     return word.replace(/([\w.-]+):(\d{4})\b/g, (address, host: string, port: string) => {

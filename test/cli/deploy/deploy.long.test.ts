@@ -1,6 +1,6 @@
 /**
- * The deployment guides, as far as they run without a container engine, a cluster and a running systemd: a project is made by a built Carillon, and
- * what its files and those guides say is run as plain processes.
+ * Tests the deployment guides without a container engine, a cluster or a running systemd. A built Carillon generates a
+ * project, and the commands in its files and in the guides run as plain processes.
  */
 
 import { spawnSync } from 'node:child_process'
@@ -42,7 +42,7 @@ let dockerfile: string
 
 beforeAll(async () => {
   scratch = mkdtempSync(join(tmpdir(), 'carillon-deploy-'))
-  // In a copy, as other tests build in the repository.
+  // Build in a copy, because other tests build in the repository.
   const built = join(scratch, 'built')
   for (const name of SOURCE.split(' ')) cpSync(join(ROOT, name), join(built, name), { recursive: true })
   symlinkSync(join(ROOT, 'node_modules'), join(built, 'node_modules'))
@@ -65,7 +65,7 @@ function instruction(name: string): string {
   return new RegExp(`^${name} (.*)$`, 'm').exec(dockerfile)?.[1] ?? ''
 }
 
-/** What the Dockerfile installs, from the files that it has by then; and what it copies. */
+/** Emulates the Dockerfile's install and copy steps in order. */
 async function buildImage(): Promise<Image> {
   const folder = join(scratch, 'image')
   const stage = dockerfile.slice(0, dockerfile.indexOf('\nRUN '))
@@ -106,7 +106,7 @@ function states({ mesh }: StatusView): string | undefined {
 const carillon = (...words: string[]) => run(project, ['node_modules/.bin/carillon', ...words])
 const GREET = ['schedule', 'greet', '--payload', '{"name":"you"}', '--wait']
 
-test('the new project starts, passes its tests, and has the right types', async () => {
+test('a new project starts, passes its tests and type-checks', async () => {
   const started = processes.start(project, [
     'npm',
     'start',
@@ -121,7 +121,7 @@ test('the new project starts, passes its tests, and has the right types', async 
   await expect.poll(() => started.output).toContain('greet completed "hello, world"')
 })
 
-test('an installed Carillon makes a project, too', async () => {
+test('init works from an installed package', async () => {
   await carillon('init', '../second', '--skip-install')
   const packed = await run(scratch, ['tar', 'tzf', 'second/vendor/carillon-0.4.0.tgz'])
   expect(packed.split('\n')).toEqual(
@@ -130,9 +130,9 @@ test('an installed Carillon makes a project, too', async () => {
 })
 
 test.runIf(chromiumPath)(
-  'three nodes by the page of the docs: the one that serves the page is killed',
+  'the three-node tutorial survives killing the node that serves the dashboard',
   async () => {
-    // The page has 7401 to 7403 and 7421 to 7423: the last digit stays.
+    // The tutorial uses ports 7401 to 7403 and 7421 to 7423. Their replacements keep the last digit.
     const tens = async (): Promise<string> => {
       for (;;) {
         const port = await freePort()
@@ -171,7 +171,7 @@ test.runIf(chromiumPath)(
   },
 )
 
-test("the image's command is healthy by its check, and ends in order at SIGTERM", async () => {
+test("the image's command passes its health check and shuts down gracefully on SIGTERM", async () => {
   expect(['.env', 'node_modules/typescript'].filter(name => existsSync(join(image.folder, name)))).toEqual([])
   const containers = await containersOf(['one'])
   const check = () => containers.exec('one', JSON.parse(instruction('HEALTHCHECK').replace(/^.*? CMD /, '')))
@@ -184,7 +184,7 @@ test("the image's command is healthy by its check, and ends in order at SIGTERM"
   expect(await started.exit).toBe(0)
 })
 
-test.runIf(has('docker-compose'))('the three of the Compose file go on without one', async () => {
+test.runIf(has('docker-compose'))('the three-node Compose setup survives the loss of a node', async () => {
   const { services } = JSON.parse(await run(project, ['docker-compose', 'config', '--format', 'json'])) as {
     services: Record<
       string,
@@ -249,7 +249,7 @@ describe.runIf(has('helm'))('the chart', () => {
     return { kind, spec, pod, containers, start, pods: await Promise.all(HOSTS.map(start)) }
   }
 
-  test('with volumes: a pod that is stopped comes back as the same store', async () => {
+  test('with volumes, a restarted pod keeps its store', async () => {
     const { kind, spec, pod, containers, start, pods } = await install('volume', secret)
     expect([kind, spec.volumeClaimTemplates.length, pod.lifecycle]).toEqual(['StatefulSet', 1, undefined])
     const { store } = await containers.status(HOSTS[0])
@@ -259,7 +259,7 @@ describe.runIf(has('helm'))('the chart', () => {
     expect((await containers.status(HOSTS[0])).store).toBe(store)
   })
 
-  test('without: preStop drains a pod, and the next one takes its place', async () => {
+  test('without volumes, preStop drains a pod and a new pod replaces it', async () => {
     const { pod, containers, start, pods } = await install('ephemeral', secret)
     expect(pod.args).toContain('--forget-after=10m')
     await containers.exec(HOSTS[0], ['carillon', 'schedule', 'greet', '--id', 'later', '--after', '1h'])
@@ -271,7 +271,7 @@ describe.runIf(has('helm'))('the chart', () => {
     expect(await containers.exec(HOSTS[0], ['carillon', 'ls'])).toContain('later')
   })
 
-  test.runIf(hasPostgres)('with PostgreSQL: no disks, and the others go on when a pod dies', async () => {
+  test.runIf(hasPostgres)('with PostgreSQL, pods need no disks and survive the loss of a pod', async () => {
     const server = await PostgresServer.start()
     onTestFinished(() => server.stop())
     symlinkSync(join(ROOT, 'node_modules', 'pg'), join(image.folder, 'node_modules', 'pg'))
@@ -297,13 +297,13 @@ describe.runIf(has('helm'))('the chart', () => {
     ['image=jobs:1,secret=jobs,replicaCount=5', 'replicaCount'],
     ['image=jobs:1,secret=jobs,storage=none', 'storage'],
     ['image=jobs:1,secret=jobs,storage=ephemeral,replicas=2', '3 replicas or more'],
-  ])('refuses %s', async (values, why) => {
+  ])('rejects %s', async (values, why) => {
     await expect(helm('template jobs', values)).rejects.toThrow(new RegExp(`Error: .*${why}`, 's'))
   })
 })
 
 test.runIf(has('systemd-analyze') && has('python3'))(
-  'the unit is right by systemd, and its command says when it is ready',
+  'the unit passes systemd-analyze, and its command signals readiness',
   async () => {
     const units = join(scratch, 'units')
     mkdirSync(units)
@@ -340,7 +340,7 @@ while True: print(s.recv(999).decode(), flush=True)`
   },
 )
 
-test('the program for node:cluster: a worker that is killed comes back in its slot, and SIGTERM ends all', async () => {
+test('the node:cluster example restarts a killed worker in its slot and stops on SIGTERM', async () => {
   const here = `join: ['local:${await freePort()}'], listen: '127.0.0.1:0'`
   writeFileSync(join(project, 'cluster.js'), block('cluster.isPrimary').replace("join: ['local']", here))
   const primary = processes.start(project, ['node', '--env-file', '.env', 'cluster.js'])

@@ -80,7 +80,7 @@ describe.runIf(hasPostgres)('with PostgreSQL', () => {
     expect(single.notes[0]).toContain('signup')
   })
 
-  test('import graphile-worker reads the jobs that it has written', async () => {
+  test('import graphile-worker reads jobs written by graphile-worker', async () => {
     const url = server.database()
     const pgPool = new pg.Pool({ connectionString: url })
     pgPool.on('error', () => undefined).on('connect', client => client.on('error', () => undefined))

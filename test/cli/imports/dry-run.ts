@@ -14,7 +14,7 @@ export interface Report {
   readonly notes: readonly string[]
 }
 
-/** The paths of these texts, until the end of the test. */
+/** Writes the texts to files that are deleted after the test, and returns their paths. */
 export function filesOf(texts: Readonly<Record<string, string>>): string[] {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-import-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
@@ -48,7 +48,7 @@ export function commandOf(task: PlannedTask | undefined): string {
   return (task?.options.payload as { command: string } | undefined)?.command ?? ''
 }
 
-/** Runs a command in which `docker` and `show` only print their words, and fail for the word `fail`. */
+/** Runs a command with stubs for `docker` and `show`. They print their arguments and fail on the argument `fail`. */
 export function shell(
   command: string,
   env: Record<string, string> = {},

@@ -11,7 +11,7 @@ spec:
   jobTemplate: { spec: { template: { spec: { ${pod} } } } }
 `
 
-  test('carries zone, policy, deadlines and suspension, and names each other field', async () => {
+  test('imports time zone, policy, deadlines and suspension, and reports other fields', async () => {
     const { tasks } = await dryRun('kubernetes', {
       'a.yaml': `
 kind: Service
@@ -53,7 +53,7 @@ spec:
     ])
   })
 
-  test('hands each word to the container as it is, with variables as Kubernetes fills them in, and copies no secret', async () => {
+  test('preserves arguments, expands variables as Kubernetes does and copies no secrets', async () => {
     const env = `[{ name: A, value: "it's; *" }, { name: KEY, valueFrom: { secretKeyRef: { name: keys, key: k } } }, { name: M, valueFrom: { configMapKeyRef: { name: map, key: m } } }]`
     const { tasks } = await dryRun('kubernetes', {
       'a.yaml': cronJob(
@@ -94,7 +94,7 @@ spec:
     expect(tasks.map(({ options }) => options)).toMatchObject([{ tz: 'Asia/Tokyo' }, { every: 5_400_000 }])
   })
 
-  test('names what it cannot take, and takes the rest', async () => {
+  test('reports invalid CronJobs and imports the rest', async () => {
     const documents = [
       cronJob('bare', 'schedule: */5 * * * *'),
       cronJob('open', 'schedule: $WHEN'),
@@ -215,7 +215,7 @@ functions:
     expect(notTaken).toMatchObject([{ name: 'Open' }])
   })
 
-  test('makes no task of what is past, and keeps years and dates', async () => {
+  test('skips expired schedules and preserves years and dates', async () => {
     const schedules = [
       { Name: 'gone', ScheduleExpression: 'at(2020-01-01T00:00:00)' },
       { Name: 'over', ScheduleExpression: 'cron(0 0 1 1 ? 2020)' },
@@ -253,14 +253,14 @@ functions:
   )
 })
 
-test('import eventbridge knows Terraform by its text, where the name of the file does not tell', async () => {
+test('import eventbridge detects Terraform by content if the file extension is unknown', async () => {
   const text = 'resource "aws_cloudwatch_event_rule" "sync" {\n  schedule_expression = "rate(1 hour)"\n}\n'
   const { tasks } = await dryRun('eventbridge', { 'main.tf.txt': text })
   expect(tasks.map(({ options }) => options.id)).toEqual(['eventbridge:sync'])
 })
 
 describe('import systemd', () => {
-  test('reads a timer with its drop-ins, and runs the words of its service as systemd would', async () => {
+  test('reads a timer with its drop-ins and runs its service as systemd would', async () => {
     const { tasks } = await dryRun(
       'systemd',
       {
@@ -304,7 +304,7 @@ ExecStart=show $TWO \${TWO} "x \\"y\\"" \\
     ])
   })
 
-  test('takes intervals, starts a service that it has not, and refuses a timer of the boot alone', async () => {
+  test('imports intervals, uses systemctl for missing service files and rejects boot-only timers', async () => {
     const { tasks, notTaken } = await dryRun('systemd', {
       'a.timer': '[Timer]\nOnBootSec=1m\nOnUnitInactiveSec=1h\nPersistent=true\nUnit=other.service',
       'b@.timer': '[Timer]\nOnUnitActiveSec=1d',
@@ -322,7 +322,7 @@ ExecStart=show $TWO \${TWO} "x \\"y\\"" \\
     expect(notTaken).toMatchObject([{ name: 'c' }])
   })
 
-  test('a condition that fails ends the run without a failure, and a file gives variables', async () => {
+  test('treats a failed condition as success and reads environment files', async () => {
     const [path] = filesOf({ 'a b.env': 'WORD=fail' })
     const service = `[Service]\nEnvironmentFile=${path}\nEnvironmentFile=-${path}.not\nExecCondition=show $WORD\nExecStart=show more`
     const files = { 'a.timer': '[Timer]\nOnCalendar=daily', 'a.service': service }
@@ -361,7 +361,7 @@ test('import graphile-worker reads options and payloads of its crontab', async (
   expect(notTaken).toHaveLength(1)
 })
 
-test('import agenda keeps all digits of a long number, and asks for no run of a job that is disabled', async () => {
+test('import agenda preserves long integers and suggests no run for a disabled job', async () => {
   const job =
     '"_id":{"$oid":"01"},"name":"sync","repeatInterval":"1 day","nextRunAt":{"$date":"2020-01-01T00:00:00Z"}'
   const data = '"data":{"account":9007199254740993,"size":1.099511627776E+12,"far":1E+300}'
@@ -413,7 +413,7 @@ test('import agenda reads patterns, intervals and single jobs of an export', asy
     { name: 'send-mail', at: NOW - 1000, payload: { user: 'ab' }, paused: true },
     { name: 'command-job' },
   ])
-  // What Agenda has stored does not fit the pattern.
+  // Agenda's stored next run time does not match the pattern.
   expect(lines.tasks[0]?.sameTimes).toBe(false)
   expect(lines.tasks[1]?.next[0]).toBe(NOW + 600_000)
   expect(remarked(lines.tasks[1])).toEqual(['skipDays'])

@@ -6,7 +6,7 @@ const exported = (...documents: object[]): string[] =>
   filesOf({ 'jobs.json': documents.map((each, i) => JSON.stringify({ _id: `${i}`, ...each })).join('\n') })
 const yearly = (pattern: string) => ({ name: 'mail', type: 'single', repeatInterval: pattern, nextRunAt: 1 })
 
-test('a dry run changes nothing, and the same import again only what differs', async () => {
+test('a dry run changes nothing, and a repeated import applies only differences', async () => {
   const { node, cli } = await realNode({ mail: () => 'sent' })
   const importing = async (line: string, ...flags: string[]) =>
     (await cli('import', 'graphile-worker', ...filesOf({ crontab: line }), ...flags)).out
@@ -29,7 +29,7 @@ test('a dry run changes nothing, and the same import again only what differs', a
   })
 })
 
-test('a job that is due runs once, however often it is imported, and not before it is resumed', async () => {
+test('a due job runs once after it is resumed, however often it is imported', async () => {
   const payloads: unknown[] = []
   const { node, cli } = await realNode({ mail: run => void payloads.push(run.payload) })
   const files = exported({ name: 'mail', nextRunAt: '2020-01-01T00:00:00Z', data: 7 }, yearly('0 0 29 2 *'))
@@ -51,7 +51,7 @@ test('a job that is due runs once, however often it is imported, and not before 
   expect(payloads).toEqual([7])
 })
 
-test('tells of handlers that the node lacks, fails for what is not taken, and brings no commands to a node that runs none', async () => {
+test('import reports missing handlers, fails for rejected jobs and requires command support for commands', async () => {
   const { node, cli } = await realNode({})
   const { code, err } = await cli(
     'import',
@@ -67,7 +67,7 @@ test('tells of handlers that the node lacks, fails for what is not taken, and br
   expect(await node.task('systemd:a')).toBeNull()
 })
 
-test('refuses a wrong name, zone or address before it reads', async () => {
+test('import rejects an invalid name, time zone or address before reading', async () => {
   const { cli } = await realNode({})
   expect((await cli('import', 'agenda', '-', '--name', 'a b')).err).toContain('--name')
   expect((await cli('import', 'agenda', '-', '--tz', 'Mars')).err).toContain("--tz 'Mars'")

@@ -35,7 +35,7 @@ const difference = (times: Times, options: object = optionsOf(times)) =>
 const calendar = (event: string) => onCalendarTimes(event, zone => zone ?? 'UTC')
 
 describe('Kubernetes', () => {
-  test('a day fits either field if a star has a step, unlike in cron', () => {
+  test('matches either day field if * has a step, unlike cron', () => {
     expect(minutes(kubernetesTimes('0 0 */10 * fri', 'UTC'), 3)).toEqual([
       '01-04T00:00',
       '01-11T00:00',
@@ -43,18 +43,18 @@ describe('Kubernetes', () => {
     ])
   })
 
-  test('takes a step that is wider than its field', () => {
+  test("accepts a step larger than the field's range", () => {
     expect(optionsOf(kubernetesTimes('*/90 * ? * *', 'UTC')).cron).toBe('0 * * * *')
   })
 
-  test('leaves out a time that a night lacks, and runs twice one that it has twice', () => {
+  test('skips times in a daylight saving gap and runs repeated times twice', () => {
     const times = kubernetesTimes('30 2 * * *', PARIS)
     expect(minutes(times, 1, SPRING)).toEqual(['04-01T00:30'])
     expect(minutes(times, 2, AUTUMN)).toEqual(['10-27T00:30', '10-27T01:30'])
   })
 
   test.each(['0 0 * * 7', '0 0 L * *', '0 22-2 * * *', '0 0 0 * * *', '*/0 * * * *', '1,,2 * * * *'])(
-    'refuses %s',
+    'rejects %s',
     pattern => {
       expect(() => kubernetesTimes(pattern, 'UTC')).toThrow(/Expected \d+ to|not a cron pattern/)
     },
@@ -79,13 +79,13 @@ describe('EventBridge', () => {
     expect(difference(times)).toBeUndefined()
   })
 
-  test.each(['0 9 * * * *', '0 9 ? * ? *', '0 9 * * 1-5', '0 9 ? * 0 *'])('refuses %s', pattern => {
+  test.each(['0 9 * * * *', '0 9 ? * ? *', '0 9 * * 1-5', '0 9 ? * 0 *'])('rejects %s', pattern => {
     expect(() => eventBridgeTimes(pattern, 'UTC')).toThrow(/must be '\?'|not a cron pattern|Expected \d+ to/)
   })
 })
 
-describe('the comparison', () => {
-  test('finds another weekday, an instant too many, and one in a night when the clocks change', () => {
+describe('schedule comparison', () => {
+  test('detects a wrong weekday, an extra occurrence and a daylight saving difference', () => {
     const times = kubernetesTimes('30 2 * * 0', PARIS)
     expect(difference(times, { cron: '30 2 * * 1', tz: PARIS })?.theirs).toBe(Date.UTC(2030, 0, 6, 1, 30))
     expect(difference(times, { cron: '30 2 * * 0', tz: PARIS })?.ours).toBe(Date.UTC(2030, 2, 31, 1, 30))
@@ -96,7 +96,7 @@ describe('the comparison', () => {
     })
   })
 
-  test('sees each instant of such a night, also of a pattern for each minute', () => {
+  test('checks every occurrence around a daylight saving transition, even for a per-minute pattern', () => {
     const times = kubernetesTimes('* * * * *', PARIS)
     expect(difference(times)).toBeUndefined()
     expect(difference(times, { ...optionsOf(times), dst: { overlap: 'first' } })?.theirs).toBe(
@@ -121,7 +121,7 @@ const patterns = fc
   .tuple(field(0, 59), field(0, 23), field(1, 28), field(1, 12), field(0, 6))
   .map(all => all.join(' '))
 
-test('patterns of BullMQ, pg-boss and Agenda come when cron-parser says', () => {
+test('BullMQ, pg-boss and Agenda patterns match cron-parser', () => {
   const check = (pattern: string, tz: string, from: number) => {
     const theirs = CronExpressionParser.parse(pattern, { tz, currentDate: from }).take(20)
     const times = cronParserTimes(pattern, tz)
@@ -143,7 +143,7 @@ test('patterns of BullMQ, pg-boss and Agenda come when cron-parser says', () => 
     for (const from of [SPRING, AUTUMN]) check(pattern, PARIS, from)
 })
 
-test('patterns of graphile-worker come on the days that it says', () => {
+test('imported graphile-worker patterns run on the same days as in graphile-worker', () => {
   fc.assert(
     fc.property(field(1, 28), fc.oneof(field(0, 7), fc.constant('1-7')), (days, weekdays) => {
       const pattern = `0 0 ${days} * ${weekdays}`
@@ -188,7 +188,7 @@ describe('systemd', () => {
   })
 
   const hasSystemd = spawnSync('systemd-analyze', ['--version']).status === 0
-  test.runIf(hasSystemd)('events come when systemd-analyze says, where it is installed', () => {
+  test.runIf(hasSystemd)('calendar events match systemd-analyze', () => {
     for (const from of [FROM, AUTUMN]) {
       const args = [
         'calendar',
@@ -210,11 +210,11 @@ describe('systemd', () => {
     }
   })
 
-  test.each(['Fri..Mon', '25:00', '*-*-32', 'sometimes', '*:*:0.5', '*:*/5'])('refuses %s', event => {
+  test.each(['Fri..Mon', '25:00', '*-*-32', 'sometimes', '*:*:0.5', '*:*/5'])('rejects %s', event => {
     expect(() => calendar(event)).toThrow(`OnCalendar=${event} has`)
   })
 
-  test('events that differ in one field are one, and years with a gap are two', () => {
+  test('merges events that differ in one field and splits non-consecutive years', () => {
     const crons = (...events: string[]) => joined(events.map(calendar)).map(times => optionsOf(times).cron)
     expect(crons('Mon 3:00', 'Mon 15:00', 'Thu 3,15:00')).toEqual(['0 3,15 * * 1,4'])
     expect(crons('3:00', '15:30')).toEqual(['0 3 * * *', '30 15 * * *'])

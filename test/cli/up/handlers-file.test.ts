@@ -20,11 +20,11 @@ describe('a handlers file', () => {
     expect(await names({ one: fn, two: fn, three: 3 })).toEqual(['one', 'two'])
     expect(await names({ default: { 'email.send': fn }, sendEmail: fn })).toEqual(['email.send'])
     expect(await names({ handlers: { a: fn }, default: { b: fn } })).toEqual(['a', 'b'])
-    // As import() gives a CommonJS module.
+    // This is the shape that import() returns for a CommonJS module.
     expect(await names({ default: { c: fn }, c: fn, 'module.exports': { c: fn } })).toEqual(['c'])
   })
 
-  test('may say of a handler only where it is, and where it runs', async () => {
+  test('can define a handler by module location and execution mode', async () => {
     const at = new URL('resize.ts', import.meta.url)
     const { handlers } = await load({
       one: fn,
@@ -45,18 +45,18 @@ describe('a handlers file', () => {
     await expect(load({ a: fn, tasks: 5 })).rejects.toThrow('must be an array of task options')
   })
 
-  test('without a function is refused, with what it should have', async () => {
+  test('without handlers is rejected with a hint', async () => {
     await expect(load({ default: 5 })).rejects.toThrow(/exports no handlers\. Use `export function/)
   })
 
-  test('in a package of CommonJS, as npm init makes it, is refused with what to do', async () => {
+  test('with ESM syntax in a CommonJS package is rejected with a remedy', async () => {
     const failed = new SyntaxError("Unexpected token 'export'")
     await expect(loadHandlers(path, { ...SYSTEM_LOAD, load: () => Promise.reject(failed) })).rejects.toThrow(
       `makes this file CommonJS. Rename the file to ${path.replace('.ts', '.mts')}, or run`,
     )
   })
 
-  test('in another encoding than UTF-8 is refused, as Node would replace letters of its texts', async () => {
+  test('that is not UTF-8 is rejected', async () => {
     const latin1 = join(folder, 'latin1.mjs')
     writeFileSync(latin1, Buffer.from("export const a = () => 'M\u00fcller'", 'latin1'))
     await expect(loadHandlers(latin1)).rejects.toThrow(/latin1\.mjs is not UTF-8 \(byte FC in line 1\)/)

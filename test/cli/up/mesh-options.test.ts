@@ -3,17 +3,17 @@ import { Flags, type Values } from '../../../src/cli/flags.ts'
 import { UP_COMMANDS } from '../../../src/cli/specs/up.ts'
 import { meshOptions as leftOpen, movedPort, nodeText } from '../../../src/cli/up/mesh-options.ts'
 
-/** As `up` puts them together. */
+/** Builds the mesh options as `up` does. */
 function meshOptions(values: Values, env: Record<string, string>): object {
   const flags = new Flags(UP_COMMANDS[0]?.options, values)
   return { ...flags.options<object>(), ...leftOpen(flags, env) }
 }
 
-test('a node that is alone is told nothing of a mesh', () => {
+test('a standalone node gets no mesh options', () => {
   expect(meshOptions({}, { CARILLON_SECRET: 'what only nodes know' })).toEqual({})
 })
 
-test('a node that joins listens on every address, at the default port or another, with the secret of the environment', () => {
+test('a joining node listens on all addresses and uses CARILLON_SECRET', () => {
   const options = meshOptions({ join: ['10.0.0.1:7400'] }, { CARILLON_SECRET: 'what only nodes know' })
   expect(options).toEqual({
     listen: '0.0.0.0',
@@ -22,7 +22,7 @@ test('a node that joins listens on every address, at the default port or another
   })
 })
 
-test('without a secret, or with an empty one, the data directory has it', () => {
+test('a missing or empty CARILLON_SECRET sets no secret option', () => {
   for (const env of [{}, { CARILLON_SECRET: '' }])
     expect(meshOptions({ listen: '127.0.0.1:7400' }, env)).toEqual({ listen: '127.0.0.1:7400', mesh: {} })
 })
@@ -35,7 +35,7 @@ test('for a node that joins on this host only, createNode chooses the address', 
   expect(moved).toMatch(/^port 7400 is taken/)
 })
 
-test('every flag says its own', () => {
+test('each mesh flag sets its option', () => {
   const values = { listen: ':7400', advertise: 'a.example:7400', mesh: 'night', expect: '3', zone: 'north' }
   expect(meshOptions(values, {})).toEqual({
     listen: ':7400',
@@ -44,22 +44,22 @@ test('every flag says its own', () => {
   })
 })
 
-test.each(['advertise', 'mesh', 'expect', 'zone'] as const)('--%s without a mesh is wrong use', flag => {
+test.each(['advertise', 'mesh', 'expect', 'zone'] as const)('--%s without a mesh is a usage error', flag => {
   expect(() => meshOptions({ [flag]: '3' }, {})).toThrow(`--${flag} requires --listen or --join`)
 })
 
-test('a count of nodes that is none is refused', () => {
+test('a non-numeric --expect is rejected', () => {
   expect(() => meshOptions({ listen: ':7400', expect: 'three' }, {})).toThrow('--expect')
 })
 
-test('a node says where it is, and in which slot', () => {
+test('the node description includes its address and slot', () => {
   expect(nodeText({ address: undefined, slot: undefined })).toBe('one node')
   expect(nodeText({ address: '0.0.0.0:7400', slot: undefined })).toBe('a node of a mesh, at 0.0.0.0:7400')
   const inSlot = { address: '0.0.0.0:7402', slot: 3 }
   expect(nodeText(inSlot, 'a.example')).toBe('a node of a mesh, at a.example:7402, in slot 3')
 })
 
-test('a port that was taken is named, with the one in its place', () => {
+test('a port conflict is reported with the fallback port', () => {
   const at = (address: string, listen: string, slot?: number): string | undefined =>
     movedPort({ address, slot }, { listen })
   expect(at('0.0.0.0:41233', '0.0.0.0')).toMatch(/^port 7400 is taken .* listens on port 41233\./)

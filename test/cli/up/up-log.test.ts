@@ -34,7 +34,7 @@ test('each event is a line of JSON with its level, and names the run', () => {
   expect(lines.join('')).not.toContain('secret')
 })
 
-test('--quiet leaves what is well', () => {
+test('--quiet omits successful runs', () => {
   const lines: string[] = []
   const report = reportTo(lines, true)
   report.event({ type: 'run', run: run({ state: 'completed' }) })
@@ -42,7 +42,7 @@ test('--quiet leaves what is well', () => {
   expect(parsed(lines)).toMatchObject([{ state: 'failed' }])
 })
 
-test('the error that ends the program is a line, too', () => {
+test('a fatal error is logged as a JSON line', () => {
   const lines: string[] = []
   expect(reportTo(lines).fail(new Error('broken'))).toBe(1)
   expect(parsed(lines)).toMatchObject([{ level: 'fatal', code: 'INTERNAL' }])

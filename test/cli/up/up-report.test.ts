@@ -3,7 +3,7 @@ import { CommandContext } from '../../../src/cli/context.ts'
 import { UpReport } from '../../../src/cli/up/up-report.ts'
 import { NOW, run, worldOf } from '../fake-node.ts'
 
-test('tells the runs of a crontab by their commands, and other commands by their ids', () => {
+test('crontab runs are labelled by command, and other shell runs by id', () => {
   const { world, ran } = worldOf()
   const report = new UpReport(new CommandContext(world, false), { quiet: false, own: new Set() })
   report.name([
@@ -34,7 +34,7 @@ test('tells the runs of a crontab by their commands, and other commands by their
   ])
 })
 
-test('names the task of an attempt that failed, when that was, and when the next one starts', () => {
+test('a failed attempt is logged with its task, time and next retry', () => {
   const { world, ran } = worldOf()
   const report = new UpReport(new CommandContext(world, false), { quiet: true, own: new Set() })
   report.release()

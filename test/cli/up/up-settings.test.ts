@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { limitsOf } from '../../../src/cli/up/up-settings.ts'
 
-test('limits of handlers are written as people say them, and add up', () => {
+test('handler limits are parsed and accumulate per handler', () => {
   expect(
     limitsOf(['mail=100/m', 'mail=1000 waiting', 'report=2 per tenant', 'command=1', 'a=5/s per tenant']),
   ).toEqual({
@@ -12,7 +12,7 @@ test('limits of handlers are written as people say them, and add up', () => {
   })
 })
 
-test('what is no limit is refused, with what it may be', () => {
+test('a malformed limit is rejected with the expected format', () => {
   for (const text of ['mail', 'mail=', '=5', 'mail=five', 'mail=5/s waiting', 'mail=5 for tenants'])
     expect(() => limitsOf([text]), text).toThrow('must look like HANDLER=5')
 })

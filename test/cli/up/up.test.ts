@@ -22,7 +22,7 @@ function failing(code: ErrorCode): Parameters<typeof countKept>[0] {
   return { tasks } as unknown as Parameters<typeof countKept>[0]
 }
 
-test('tasks that can’t be counted yet are no reason to end', async () => {
+test('startup continues if tasks cannot be counted yet', async () => {
   expect(await countKept(failing('NOT_OWNER'), 0)).toEqual({
     kept: 2,
     why: 'no node acts for range 7 now',
@@ -38,7 +38,7 @@ function newDir(): string {
   return dir
 }
 
-test('what was due before a start is told, and counted as kept, though it ends before the node is up', async () => {
+test('overdue tasks that finish during startup are still logged and counted', async () => {
   const data = join(newDir(), 'data')
   const node = await createNode({ dataDir: data, log: false })
   for (const id of ['a', 'b', 'c']) await node.schedule({ id, command: 'exit 0' })
@@ -48,7 +48,7 @@ test('what was due before a start is told, and counted as kept, though it ends b
   const events: { type: string; kept?: number; run?: { task: string } }[] = []
   for await (const line of createInterface(child.stdout)) {
     events.push(JSON.parse(line))
-    // Its start, and three runs.
+    // Expect the startup event and three run events.
     const told = events.filter(({ type }) => type === 'started' || type === 'run')
     if (told.length === 4 && !child.killed) child.kill('SIGTERM')
   }
@@ -61,7 +61,7 @@ test('what was due before a start is told, and counted as kept, though it ends b
 })
 
 test.each(['--http', '--monitor', '--listen'])(
-  'a port of %s that is taken leaves no data behind',
+  'a port conflict on %s leaves no data directory behind',
   async flag => {
     const server = createServer()
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve))
@@ -75,7 +75,7 @@ test.each(['--http', '--monitor', '--listen'])(
   },
 )
 
-test('a command that the node would not run is refused when its task is made', async () => {
+test('a disallowed command is rejected when it is scheduled', async () => {
   const dir = newDir()
   const data = join(dir, 'data')
   writeFileSync(join(dir, 'crontab'), '0 9 * * * echo known\n')

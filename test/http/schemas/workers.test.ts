@@ -1,4 +1,4 @@
-/** Workers that fetch their runs, as a program in any language would: by HTTP alone. */
+/** Tests workers that fetch runs over plain HTTP, as a program in any language would. */
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { EndAnswer, FetchedRun, OverRun, RunEnd } from '../../../src/api/contracts/workers.ts'
@@ -31,8 +31,8 @@ const beat = async (...runs: object[]): Promise<readonly OverRun[]> =>
   (await post('heartbeat', { runs })).body.over as readonly OverRun[]
 const runOf = async (id: string): Promise<RunView | undefined> => (await bed.node.runs(id))[0]
 
-describe('a worker that fetches', () => {
-  test('waits for a run, gets all that it needs, and ends it with result and log', async () => {
+describe('an HTTP worker', () => {
+  test('long-polls for a run and completes it with a result and logs', async () => {
     const fetched = fetchRuns(['resize'])
     const task = await bed.node.schedule({ name: 'resize', payload: { width: 10 }, id: 'one' })
     const [run, ...others] = await fetched
@@ -47,11 +47,11 @@ describe('a worker that fetches', () => {
     expect(await task.result()).toEqual({ done: true })
     expect(await runOf('one')).toMatchObject({ id: run.run, worker: 'w1', attempt: 1 })
     expect((await bed.node.logs('one')).map(({ line }) => line)).toEqual(['half %s', 'all'])
-    // Its answer may have been lost.
+    // Repeating the request is allowed, because the response may have been lost.
     expect(await end({ lease: run.lease, result: { done: true } })).toMatchObject({ done: 1 })
   })
 
-  test('gets as many runs at once as it asks for, ends them together, and none without having asked', async () => {
+  test('fetches and completes runs in batches of at most the requested size', async () => {
     const tasks = await bed.node.schedule(
       Array.from({ length: 250 }, (_, i) => ({ name: i % 2 === 0 ? 'even' : 'odd', payload: i })),
     )
@@ -71,7 +71,7 @@ describe('a worker that fetches', () => {
     expect((await bed.node.status()).runs).toMatchObject({ running: 0, queued: 0 })
   })
 
-  test('gets nothing when its wait is over, and what comes later goes to who asks then', async () => {
+  test('gets no runs when its poll times out, and a later run goes to the next poll', async () => {
     const { body } = await post('fetch', { worker: 'w1', handlers: ['late'], wait: 20 })
     expect(body).toEqual({ runs: [] })
     await bed.node.schedule({ name: 'late', id: 'late' })
@@ -80,7 +80,7 @@ describe('a worker that fetches', () => {
     await end({ lease: run.lease })
   })
 
-  test('says whether a failed run is tried again, or gives it back untouched', async () => {
+  test('controls whether a failed run is retried, or returns the run unstarted', async () => {
     const task = await bed.node.schedule({ name: 'flaky', id: 'flaky', retry: { max: 3, base: 1 } })
     const [first] = await fetchRuns(['flaky'])
     expect(await end({ lease: first.lease, error: 'not yet' })).toMatchObject({ done: 1 })
@@ -96,7 +96,7 @@ describe('a worker that fetches', () => {
     })
   })
 
-  test('hears that a run was cancelled, or took too long, and its end is refused then', async () => {
+  test('learns of cancellation or timeout from a heartbeat, and its result is then rejected', async () => {
     await bed.node.schedule({ name: 'slow', id: 'cancelled' })
     const [run] = await fetchRuns(['slow'])
     await bed.node.cancel('cancelled')
@@ -112,7 +112,7 @@ describe('a worker that fetches', () => {
     expect(await end({ lease: timed.lease })).toMatchObject({ refused: [{ code: 'LEASE_LOST' }] })
   })
 
-  test('that vanishes loses its run, which goes to another; its late end is refused', async () => {
+  test('that disappears loses its run to another worker, and its late result is rejected', async () => {
     const task = await bed.node.schedule({ name: 'lost', id: 'lost' })
     const [run] = await fetchRuns(['lost'], { lease: '1s' })
     const [other] = await fetchRuns(['lost'], { worker: 'w2', wait: '30s' })
@@ -126,7 +126,7 @@ describe('a worker that fetches', () => {
     expect(await task.result()).toBe('in time')
   })
 
-  test('keeps a run for as long as its heartbeats come', async () => {
+  test('keeps its lease while it sends heartbeats', async () => {
     const task = await bed.node.schedule({ name: 'long', id: 'long' })
     // A busy machine may let a heartbeat wait for seconds.
     const [run] = await fetchRuns(['long'], { lease: '5s' })
@@ -139,7 +139,7 @@ describe('a worker that fetches', () => {
     expect(await task.result()).toBe('kept')
   })
 
-  test('that hangs up while it waits keeps no run', async () => {
+  test('that disconnects while polling holds no run', async () => {
     const gone = new AbortController()
     const asked = fetch(`${bed.url}/v1/worker/fetch`, {
       method: 'POST',
@@ -156,7 +156,7 @@ describe('a worker that fetches', () => {
     await end({ lease: run.lease })
   })
 
-  test('needs the role of a worker, and is told what is wrong with what it sends', async () => {
+  test('needs the worker role and gets errors that name the invalid field', async () => {
     const { body } = await bed.request('POST', '/v1/keys', { name: 'looks', role: 'viewer' })
     const refused = await bed.request(
       'POST',
@@ -184,7 +184,7 @@ describe('a worker that fetches', () => {
   })
 })
 
-test('a node that closes lets workers end what they have, and hands out no more', async () => {
+test('a closing node accepts results from HTTP workers but dispatches no new runs', async () => {
   const other = await ApiBed.open({ log: false })
   const ask = (path: string, body: object): Promise<Answer> =>
     other.request('POST', `/v1/worker/${path}`, body)

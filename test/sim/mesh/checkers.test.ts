@@ -1,4 +1,4 @@
-/** Each checker passes a good history, and fails one that it is there for. */
+/** Tests that each membership checker accepts a correct history and rejects a violation. */
 
 import { describe, expect, test } from 'vitest'
 import { boots } from '../../../sim/mesh/checkers/boots.ts'
@@ -50,7 +50,7 @@ function start(node: number, store: string, boot: number, at: number, disk = 1):
 }
 
 describe('one-view', () => {
-  test('fails when there was no agreement, unless there was a crowd', () => {
+  test('fails if views never agree, unless too many nodes bootstrapped', () => {
     const fill = (history: MeshHistory): void => {
       history.agreedAt = undefined
     }
@@ -66,7 +66,7 @@ describe('one-view', () => {
     ['sees another boot', false, view('2', ['a', 2, 'live'], ['b', 1, 'away'])],
     ['sees one more', false, view('2', ['a', 1, 'live'], ['b', 1, 'away'], ['c', 1, 'live'])],
     ['sees one less', false, view('2', ['a', 1, 'live'])],
-  ])('of a rest in which a node %s says %s', (_what, passes, after) => {
+  ])('a quiet period in which a node %s passes: %s', (_what, passes, after) => {
     const found = judged(oneView, history => {
       sees(history, 1500, 0, view('1', ['a', 1, 'live'], ['b', 1, 'away']))
       sees(history, 7000, 0, after)
@@ -77,7 +77,7 @@ describe('one-view', () => {
   test.each([
     ['a moment ago', true, 6000],
     ['long ago', false, 1500],
-  ])('another boot of a node that stopped in an orderly way %s: %s', (_what, passes, endedAt) => {
+  ])('the restart of a node that stopped gracefully %s passes: %s', (_what, passes, endedAt) => {
     const found = judged(oneView, history => {
       history.ends.push({ at: endedAt, node: 1, isOrderly: true })
       sees(history, 1500, 0, view('1', ['a', 1, 'live'], ['b', 1, 'live']))
@@ -95,7 +95,7 @@ describe('false-alarm', () => {
     ['not healthy', 0, { ...alarm, healthyMs: undefined }],
     ['healthy for a short time', 0, { ...alarm, healthyMs: 29_999 }],
     ['healthy, while somebody was misled', 0, { ...alarm, excuse: 'n3' }],
-  ])('an alarm about one that was %s: %i faults', (_what, count, each) => {
+  ])('an alarm about a node that was %s gives %i violations', (_what, count, each) => {
     expect(judged(falseAlarm(30_000), history => void history.alarms.push(each))).toHaveLength(count)
   })
 })
@@ -105,7 +105,7 @@ describe('founding', () => {
     history.founded.push({ at: node, node, store: `${node}` as StoreId, meshId })
   }
 
-  test('passes one mesh, and fails two', () => {
+  test('accepts one bootstrapped mesh and rejects two', () => {
     const one = (history: MeshHistory): void => {
       founded(history, 0, 'm')
       founded(history, 1, 'm')
@@ -120,7 +120,7 @@ describe('founding', () => {
     ).toHaveLength(1)
   })
 
-  test('fails a view of a mesh that nobody has founded', () => {
+  test('rejects a view of a mesh that was never bootstrapped', () => {
     const found = judged(founding, history => {
       founded(history, 0, 'n')
       sees(history, 5, 1, view('1', ['a', 1, 'live']))
@@ -130,7 +130,7 @@ describe('founding', () => {
 })
 
 describe('boots', () => {
-  test('fails a view that goes back, also over a restart of its node', () => {
+  test('rejects a view that regresses, even across a restart', () => {
     const restarted = (disk: 'kept' | 'wiped') =>
       judged(boots, history => {
         history.starts.push(start(0, 'a', 1, 0), start(1, 'b', 1, 0), start(1, 'b', 2, 10))
@@ -142,7 +142,7 @@ describe('boots', () => {
     expect(restarted('wiped')).toEqual([])
   })
 
-  test('excuses only a node that ended before its view was on its disk', () => {
+  test('exempts only a node that died before its view was persisted', () => {
     const ended = (at: number, fault?: 'disk-full' | 'busy-machine') =>
       judged(boots, history => {
         if (fault !== undefined)
@@ -160,7 +160,7 @@ describe('boots', () => {
     expect(ended(8500, 'busy-machine')).toEqual([])
   })
 
-  test.each(['noticed', 'not noticed', 'known to nobody'])('a start from an old disk that was %s', how => {
+  test.each(['noticed', 'not noticed', 'known to nobody'])('checks a disk rollback that was %s', how => {
     const found = judged(boots, history => {
       history.starts.push(start(0, 'a', 1, 0), start(1, 'z', 1, 0), start(0, 'a', 2, 10))
       if (how !== 'known to nobody') sees(history, 15, 1, view('0', ['a', 2, 'live']))
@@ -176,7 +176,7 @@ describe('boots', () => {
 })
 
 describe('view-ids', () => {
-  test('passes equal views under one id, fails one id for two and two for one', () => {
+  test('requires a one-to-one mapping between views and ids', () => {
     const [one, other] = [view('1', ['a', 1, 'live']), view('2', ['a', 1, 'away'])]
     const of = (...views: MemberView[]) =>
       judged(viewIds, history => {
@@ -188,7 +188,7 @@ describe('view-ids', () => {
   })
 })
 
-test('quiet fails when timers were left', () => {
+test('the quiet checker fails on leaked timers', () => {
   expect(judged(quiet, () => {})).toEqual([])
   const fill = (history: MeshHistory): void => {
     history.timersLeft = 2

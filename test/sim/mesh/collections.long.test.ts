@@ -1,4 +1,4 @@
-/** The collections that checkers see in an engine, private fields too. */
+/** Tests how checkers measure an engine's collections, including private fields. */
 
 import { expect, test } from 'vitest'
 import { collectionsOf } from '../../../sim/mesh/collections.ts'
@@ -25,7 +25,7 @@ class Whole {
   }
 }
 
-test('counts the entries of maps, sets and lists by class and field, and leaves out what is not its own', () => {
+test('collectionsOf counts entries by class and field and skips excluded objects', () => {
   const found = collectionsOf(new Whole(), each => each instanceof Foreign)
   expect(Object.fromEntries(found)).toEqual({
     'Whole.#parts': 2,
@@ -35,7 +35,7 @@ test('counts the entries of maps, sets and lists by class and field, and leaves 
   })
 })
 
-test('leaves nothing behind in the process', () => {
+test('collectionsOf leaks no globals', () => {
   const before = Object.keys(globalThis)
   collectionsOf(new Whole(), () => false)
   expect(Object.keys(globalThis)).toEqual(before)

@@ -1,4 +1,4 @@
-/** Whether an engine holds more from hour to hour, by histories that were written by hand. */
+/** Tests the detection of hour-to-hour memory growth on constructed histories. */
 
 import { expect, test } from 'vitest'
 import { hourlyGrowth, longLives } from '../../../sim/mesh/checkers/hourly-growth.ts'
@@ -8,7 +8,7 @@ import { planMesh } from '../../../sim/mesh/planner.ts'
 import { type Hour, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 
-/** So many entries of n1 at the end of each hour, in its first boot or in these; a count of 0 is left out. */
+/** Builds hourly entry counts for n1. `boots` defaults to the first boot, and zero counts are omitted. */
 function held(name: string, counts: readonly number[], boots: readonly number[] = []): Hour[] {
   return counts.map((count, hour) => ({
     at: (hour + 1) * 3_600_000,
@@ -18,21 +18,21 @@ function held(name: string, counts: readonly number[], boots: readonly number[] 
   }))
 }
 
-test('tells what never falls and goes on growing', () => {
+test('hourlyGrowth reports a collection that keeps growing', () => {
   const text = 'n1 in its life 1 has more Some.#map from hour to hour: '
   expect(hourlyGrowth(held('Some.#map', [0, 3, 6, 9, 12]))).toEqual([`${text}0 3 6 9 12`])
   const counts = [100, 105, 105, 130, 130, 131]
   expect(hourlyGrowth(held('Some.#map', counts))).toEqual([`${text}${counts.join(' ')}`])
 })
 
-test('says nothing of what falls now and then, rises once, comes to rest, or grows by little', () => {
+test('hourlyGrowth ignores fluctuation, a single jump, a plateau and slight growth', () => {
   expect(hourlyGrowth(held('Some.#map', [30, 30, 30, 30, 30, 48]))).toEqual([])
   expect(hourlyGrowth(held('Some.#map', [10, 40, 90, 160, 20, 250]))).toEqual([])
   expect(hourlyGrowth(held('Some.#map', [0, 40, 90, 90, 90, 90]))).toEqual([])
   expect(hourlyGrowth(held('Some.#map', [1, 3, 5, 7, 9, 11]))).toEqual([])
 })
 
-test('compares hours of one process, and enough of them', () => {
+test('hourlyGrowth needs enough samples from the same process', () => {
   const counts = [10, 100, 200, 300, 400, 500]
   expect(hourlyGrowth(held('Some.#map', counts, [1, 1, 1, 1, 1, 2]))).toHaveLength(1)
   expect(hourlyGrowth(held('Some.#map', counts, [1, 1, 1, 2, 2, 2]))).toEqual([])
@@ -40,7 +40,7 @@ test('compares hours of one process, and enough of them', () => {
   expect([...longLives(held('Some.#map', counts, [1, 2, 2, 2, 2, 2])).keys()]).toEqual(['n1 in its life 2'])
 })
 
-test('lets stores grow that are meant to keep what they have, and no others of a like name', () => {
+test('hourlyGrowth exempts the listed collections but not similarly named ones', () => {
   const counts = [10, 100, 200, 300, 400]
   for (const name of ['History.#byTask', 'Context.actors', 'Peers.#byNode[].hello.starts'])
     expect(hourlyGrowth(held(name, counts))).toEqual([])
@@ -48,7 +48,7 @@ test('lets stores grow that are meant to keep what they have, and no others of a
     expect(hourlyGrowth(held(name, counts))).toHaveLength(1)
 })
 
-test('the checker of limits fails', () => {
+test('the limits checker reports hourly growth', () => {
   const history = new MeshHistory(new VirtualClock())
   history.tasks = new TaskHistory(0)
   history.tasks.hours.push(...held('timers', [5, 10, 15, 20, 25]))

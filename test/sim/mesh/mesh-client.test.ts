@@ -1,4 +1,4 @@
-/** Clients of a mesh, against engines that answer as they are told. */
+/** Tests the simulated mesh client against engines with scripted responses. */
 
 import { beforeEach, expect, test } from 'vitest'
 import { channelPair } from '../../../sim/channel.ts'
@@ -31,7 +31,7 @@ beforeEach(() => {
   got = []
 })
 
-/** A node whose engine gives these answers to what it is sent, the last one for ever; `silence`: none at all. */
+/** Creates a node that returns these responses in order and repeats the last. `silence` means no response. */
 function node(number: number, ...answers: string[]): TaskNode {
   const random = new SeededRandom(`node ${number}`)
   return {
@@ -95,7 +95,7 @@ function asked(by: MeshClient, ...ids: string[]): MeshOp[] {
 }
 
 test.each(['NOT_OWNER', 'NOT_DURABLE', 'CLOSED', 'STORE_FULL', 'silence'])(
-  'after %s the same bytes go elsewhere, until there is an answer',
+  'after %s the client resends identical bytes to other nodes until one responds',
   async code => {
     const by = client([node(0, code), node(1, code), node(2, 'created')])
     const [op] = asked(by, 'a')
@@ -110,14 +110,14 @@ test.each(['NOT_OWNER', 'NOT_DURABLE', 'CLOSED', 'STORE_FULL', 'silence'])(
   },
 )
 
-test('an answer for good is not asked for again, also if it is a refusal', async () => {
+test('the client does not retry a permanent rejection', async () => {
   const [op] = asked(client([node(0, 'INVALID')]), 'a')
   await clock.advanceBy(60_000)
   expect(op?.outcome).toBe('INVALID')
   expect(got).toHaveLength(1)
 })
 
-test('of a batch only what was not answered goes on', async () => {
+test('the client resends only the unacknowledged part of a batch', async () => {
   const by = client([node(0, 'created NOT_OWNER exists', 'created')])
   const ops = asked(by, 'a', 'b', 'c')
   await clock.advanceBy(60_000)
@@ -125,7 +125,7 @@ test('of a batch only what was not answered goes on', async () => {
   expect(ops.map(op => op.sendCount)).toEqual([1, 2, 1])
 })
 
-test('a request that is refused as too old after it was unsure leaves its effect unknown', async () => {
+test('TOO_OLD after an uncertain response leaves the outcome unknown', async () => {
   const [unsure] = asked(client([node(0, 'NOT_DURABLE', 'TOO_OLD')]), 'a')
   const [refused] = asked(client([node(0, 'NOT_OWNER', 'TOO_OLD')]), 'b')
   await clock.advanceBy(60_000)
@@ -133,7 +133,7 @@ test('a request that is refused as too old after it was unsure leaves its effect
   expect(refused?.unknown).toBe(false)
 })
 
-test('an acknowledged call may come once more, and its first answer stays', async () => {
+test('a repeated acknowledged call keeps its first outcome', async () => {
   const by = client([node(0, 'created', 'replaced')], 1)
   const [op] = asked(by, 'a')
   await clock.advanceBy(60_000)
@@ -143,7 +143,7 @@ test('an acknowledged call may come once more, and its first answer stays', asyn
   expect(history.counters['repeated, and answered otherwise']).toBe(1)
 })
 
-test('while nobody listens it waits, and once all is over it asks no more', async () => {
+test('the client waits while no node is up and stops retrying when the simulation ends', async () => {
   const down: TaskNode = { ...node(0, 'created'), life: undefined }
   const by = client([down])
   const [op] = asked(by, 'a')

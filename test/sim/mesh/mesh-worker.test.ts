@@ -1,4 +1,4 @@
-/** The worker of a node, against engines that hand out one run each. */
+/** Tests the simulated worker against engines that each dispatch one run. */
 
 import { expect, test } from 'vitest'
 import { type ChannelEnd, channelPair } from '../../../sim/channel.ts'
@@ -23,7 +23,7 @@ function runs(taskId: string): Uint8Array {
   return out.take()
 }
 
-test('a run that a node handed out as it died has nothing to do with those of its next life', async () => {
+test('a run dispatched by a dying node is not confused with runs of its next incarnation', async () => {
   const clock = new VirtualClock()
   const trace = new Trace(clock, {})
   const random = new SeededRandom(1)
@@ -47,7 +47,7 @@ test('a run that a node handed out as it died has nothing to do with those of it
   engines[0]?.send(runs('a'))
   engines[0]?.cut()
   worker.nodeEnded(false)
-  // Its node is there again before it knows.
+  // The node restarts before the worker notices the crash.
   worker.connect()
   await clock.advanceBy(2)
   engines.at(-1)?.send(runs('b'))

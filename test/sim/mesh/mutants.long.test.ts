@@ -1,4 +1,7 @@
-/** Known bugs in every engine: the judges of tasks find them. All of them: `npm run sim -- --mesh --mutants`. */
+/**
+ * Tests that the task checkers detect bugs injected into every engine. To test all mutants, run `npm run sim -- --mesh
+ * --mutants`.
+ */
 
 import { describe, expect, test } from 'vitest'
 import { MESH_MIXES } from '../../../sim/mesh/mixes.ts'
@@ -16,7 +19,7 @@ function ofOneNode(expected: RegExp): Runner {
   }
 }
 
-describe('a known bug that one node shows is found within a few seeds', () => {
+describe('a single-node mutant is detected within a few seeds', () => {
   test.each([
     ['early-fire', /^timeliness: .* before its instant/],
     ['no-sync', /^durability: .* (was not carried out|no store has it)/],
@@ -57,7 +60,7 @@ describe('a workload with many steps, sagas and repeated calls', () => {
   })
 })
 
-test('a mutant leaves nothing behind: the seed passes again after it', async () => {
+test('mutants do not affect later simulations', async () => {
   const run = { seed: 1, minutes: 1, mix: 'task-calm', nodes: 1 }
   const before = await runMesh(run)
   for (const mutant of MESH_MUTANTS) await runMesh({ ...run, mutant })
@@ -65,7 +68,7 @@ test('a mutant leaves nothing behind: the seed passes again after it', async () 
   expect(before.faults).toEqual([])
 })
 
-test('each mutant has a name of its own, says what it breaks, and its mix is known', () => {
+test('each mutant has a unique name, a description and a valid mix', () => {
   expect(new Set(MESH_MUTANTS.map(mutant => mutant.name)).size).toBe(MESH_MUTANTS.length)
   for (const { breaks, mix } of MESH_MUTANTS) {
     expect(breaks).not.toBe('')

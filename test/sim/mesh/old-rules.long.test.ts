@@ -1,4 +1,4 @@
-/** Hosts whose zone data differ: what they compute, as the judges know it, and what comes of it when they act in turn. */
+/** Tests schedules on hosts with different time zone data, including when ownership alternates between them. */
 
 import { describe, expect, test } from 'vitest'
 import { instantsOf } from '../../../sim/checkers/calendar.ts'
@@ -28,7 +28,7 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
   (tz, _, rule) => {
     const [from, to] = [rule.at - 9 * DAY_MS, rule.at + 9 * DAY_MS]
 
-    test('an engine with older data fires when the brute-force calendar says so', () => {
+    test('an engine with older zone data matches the brute-force calendar', () => {
       for (const pattern of PATTERNS) {
         const { next } = recurrenceOf(cron(pattern, tz), 'a', name => zoneBefore(name, () => rule))
         const found: number[] = []
@@ -37,7 +37,7 @@ describe.each(RULES.map(rule => [rule.tz, new Date(rule.at).toISOString(), rule]
       }
     })
 
-    test('no instant that all zone data agree on is left out, whichever node computes it, and each day has its run', () => {
+    test('no occurrence common to all zone data is lost and every day has a run, whichever node computes it', () => {
       const random = new SeededRandom(tz)
       for (const pattern of PATTERNS) {
         const schedule = cron(pattern, tz)

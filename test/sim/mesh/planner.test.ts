@@ -7,12 +7,12 @@ import { NIGHTS } from '../../../sim/mesh/tasks/calendar-draws.ts'
 
 const MIXES = Object.keys(MESH_MIXES)
 const SEEDS = Array.from({ length: 60 }, (_, seed) => seed)
-/** Seeds for what has to hold in every plan of every mix: there are many mixes. */
+/** Number of seeds per mix for tests that cover every mix. It is small because there are many mixes. */
 const FEW = 15
 
 const planned = new Map<string, readonly MeshPlan[]>()
 
-/** Drawn once: several tests look at the same ones. */
+/** Returns cached plans, which several tests share. */
 function plans(mix: string, minutes = 5, count = SEEDS.length): readonly MeshPlan[] {
   const key = `${mix} ${minutes} ${count}`
   const drawn = planned.get(key) ?? SEEDS.slice(0, count).map(seed => planMesh({ seed, mix, minutes }))
@@ -20,13 +20,13 @@ function plans(mix: string, minutes = 5, count = SEEDS.length): readonly MeshPla
   return drawn
 }
 
-test('the same seed plans the same, and another seed another', () => {
+test('plans are deterministic and differ between seeds', () => {
   const options = { mix: 'all', minutes: 3 }
   expect(planMesh({ ...options, seed: 4 })).toEqual(planMesh({ ...options, seed: 4 }))
   expect(new Set(plans('all').map(plan => JSON.stringify(plan))).size).toBe(SEEDS.length)
 })
 
-test('draws the size from 3 to 20 unless it is given', () => {
+test('the mesh size is random from 3 to 20 unless specified', () => {
   const sizes = SEEDS.map(seed => planMesh({ seed, mix: 'all', minutes: 1 }).nodes.length)
   expect(Math.min(...sizes)).toBe(3)
   expect(Math.max(...sizes)).toBeGreaterThan(15)
@@ -34,19 +34,19 @@ test('draws the size from 3 to 20 unless it is given', () => {
   expect(planMesh({ seed: 1, mix: 'all', minutes: 1, nodes: 33 }).nodes).toHaveLength(33)
 })
 
-test('draws how many copies there are and how far nodes are apart, and the mix where none is said', () => {
+test('the replica count, network profile and default mix are random', () => {
   const drawn = SEEDS.map(seed => planMesh({ seed, mix: ANY_MIX, minutes: 1 }))
   expect(new Set(drawn.map(({ replicas }) => replicas))).toEqual(new Set([1, 2, 3, 5]))
   expect(new Set(drawn.map(({ profile }) => profile))).toEqual(new Set(['local', 'lan', 'wan']))
   const mixes = Array.from({ length: 1000 }, (_, seed) => drawMix(seed))
   expect(new Set(mixes)).toEqual(new Set(Object.keys(MESH_MIXES)))
   expect(mixes.filter(mix => MESH_MIXES[mix]?.hasStrict)).toHaveLength(500)
-  // The plan is the one of the mix that it drew.
+  // The plan equals the plan for the chosen mix.
   for (const [seed, plan] of drawn.entries())
     expect(plan).toEqual(planMesh({ seed, mix: plan.mix, minutes: 1 }))
 })
 
-test('draws no mix that so few nodes cannot have', () => {
+test('a random mix is compatible with the node count', () => {
   const drawn = SEEDS.map(seed => planMesh({ seed, mix: ANY_MIX, minutes: 1, nodes: 1 }))
   expect(drawn.some(({ mix }) => mix === 'crowd' || mix === 'mass-crash')).toBe(false)
   expect(drawn.every(({ nodes }) => nodes.some(({ isFounder, expect }) => isFounder || expect === 1))).toBe(
@@ -54,14 +54,14 @@ test('draws no mix that so few nodes cannot have', () => {
   )
 })
 
-test('draws some of all faults, and each of them now and then', () => {
+test('each plan uses a subset of the faults, and every fault occurs in some plan', () => {
   const drawn = plans('all').map(plan => plan.faults)
   expect(new Set(drawn.flat())).toEqual(new Set(MESH_MIXES.all?.faults))
   expect(drawn.every(faults => faults.length < 13)).toBe(true)
 })
 
-describe.each(MIXES)('of the mix %s', mix => {
-  test('each strike is of one of its faults, on nodes that are there, within the time, in order', () => {
+describe.each(MIXES)('in plans for the mix %s', mix => {
+  test('injected faults are sorted and use valid kinds, nodes and times', () => {
     let count = 0
     for (const { nodes, faults, strikes } of plans(mix, 5, FEW)) {
       count += strikes.length
@@ -77,7 +77,7 @@ describe.each(MIXES)('of the mix %s', mix => {
     expect(count > 0).toBe(MESH_MIXES[mix]?.faults.length !== 0)
   })
 
-  test('a node has one trouble with its process or disk at a time', () => {
+  test('process and disk faults on a node do not overlap', () => {
     for (const { nodes, strikes } of plans(mix, 5, FEW)) {
       const troubles = strikes.filter(strike => meshFault(strike.fault).takesNodes)
       for (const number of nodes.keys()) {
@@ -90,7 +90,7 @@ describe.each(MIXES)('of the mix %s', mix => {
     }
   })
 
-  test('most of the first stores keep their disks', () => {
+  test('a majority of the initial members keep their disks', () => {
     for (const { nodes, strikes } of plans(mix, 20, FEW)) {
       const renewed = strikes.filter(strike => meshFault(strike.fault).renewsStore === true)
       expect(renewed.length).toBeLessThan(nodes.length / 2)
@@ -98,14 +98,14 @@ describe.each(MIXES)('of the mix %s', mix => {
   })
 })
 
-test('in a gentle mix no node is ever cut off from a majority, itself counted', () => {
+test('a gentle mix never partitions a node from the majority', () => {
   const gentle = MIXES.filter(mix => MESH_MIXES[mix]?.isGentle === true)
   expect(gentle.length).toBeGreaterThan(2)
   let cutOff = 0
   for (const plan of gentle.flatMap(mix => plans(mix))) {
     expect(plan.isGentle).toBe(true)
     const size = plan.nodes.length
-    // Nothing changes but where a strike begins or ends.
+    // Connectivity changes only when a fault begins or ends.
     const instants = plan.strikes.flatMap(({ atMs, lastsMs }) => [atMs, atMs + lastsMs])
     for (const at of instants) {
       const now = plan.strikes.filter(strike => strike.atMs <= at && at <= strike.atMs + strike.lastsMs)
@@ -128,7 +128,7 @@ test('in a gentle mix no node is ever cut off from a majority, itself counted', 
   expect(cutOff).toBeGreaterThan(100)
 })
 
-test('the founding stores are one alone, as many as they expect, or one more', () => {
+test('plans bootstrap with one node, the expected count, or one node more', () => {
   for (const { nodes, isCrowded } of plans('all')) {
     const founders = nodes.filter(node => node.isFounder)
     const expecting = nodes.filter(node => node.expect !== undefined)
@@ -143,8 +143,8 @@ test('the founding stores are one alone, as many as they expect, or one more', (
   }
 })
 
-describe.each(Object.keys(TASK_MIXES))('with the tasks of the mix %s', mix => {
-  test('there are tasks, nobody stays dead, and new nodes wait for a strike that lets them join', () => {
+describe.each(Object.keys(TASK_MIXES))('in plans for the task mix %s', mix => {
+  test('there are clients, no node stays dead, and reserve nodes wait for a join event', () => {
     for (const { nodes, tasks, leftDead, faults, strikes } of plans(mix, 5, FEW)) {
       expect(tasks?.clients).toBeGreaterThan(0)
       expect(leftDead).toEqual([])
@@ -155,8 +155,8 @@ describe.each(Object.keys(TASK_MIXES))('with the tasks of the mix %s', mix => {
     }
   })
 
-  /** An acknowledged change is on at least two stores, and a while later on all stores of the list. */
-  test('no second store goes before all have what the first one had', () => {
+  /** An acknowledged change is on at least two replicas, and reaches all replicas a while later. */
+  test('disk losses leave time for re-replication in between', () => {
     for (const { strikes } of plans(mix, 20, FEW)) {
       const losses = strikes.filter(({ fault }) => meshFault(fault).renewsStore === true)
       for (const [at, later] of losses.entries()) {
@@ -171,7 +171,7 @@ describe.each(Object.keys(TASK_MIXES))('with the tasks of the mix %s', mix => {
     }
   })
 
-  test('three nodes at least are left', () => {
+  test('at least three nodes remain', () => {
     for (const { nodes, strikes } of plans(mix, 20, FEW)) {
       const size = nodes.filter(({ isReserve }) => isReserve !== true).length
       const left = strikes.filter(({ fault }) => fault === 'leave').length
@@ -180,7 +180,7 @@ describe.each(Object.keys(TASK_MIXES))('with the tasks of the mix %s', mix => {
   })
 })
 
-test('each fault of tasks strikes now and then, and some stores are lost one after the other', () => {
+test('every task fault occurs in some plan, and some plans lose several disks', () => {
   const strikes = Object.keys(TASK_MIXES).flatMap(mix => plans(mix, 20).flatMap(plan => plan.strikes))
   const faults = new Set(strikes.map(({ fault }) => fault))
   const own = ['join', 'leave', 'replace', 'restart-all', 'worker-loss', 'slow-disk', 'failed-sync']
@@ -193,7 +193,7 @@ test('each fault of tasks strikes now and then, and some stores are lost one aft
   expect(Math.max(...disks)).toBeGreaterThan(1)
 })
 
-test('machines get late by one to eight seconds, all at once or one of them', () => {
+test('busy-machine faults delay one or all machines by one to eight seconds', () => {
   const busy = plans('task-busy', 10).flatMap(({ nodes, strikes }) => {
     const size = nodes.filter(({ isReserve }) => isReserve !== true).length
     return strikes.filter(({ fault }) => fault === 'busy-machine').map(strike => ({ ...strike, size }))
@@ -208,7 +208,7 @@ test('machines get late by one to eight seconds, all at once or one of them', ()
   expect(Math.max(...late)).toBeGreaterThan(6000)
 })
 
-test('several join at once, and their welcome is in many frames now and then; all restart in turn', () => {
+test('plans include concurrent joins, chunked welcome messages and rolling restarts', () => {
   const moves = plans('task-moves', 10)
   const joins = moves.flatMap(({ strikes }) => strikes.filter(({ fault }) => fault === 'join'))
   expect(joins.filter(({ nodes }) => nodes.length > 2).length).toBeGreaterThan(10)
@@ -219,7 +219,7 @@ test('several join at once, and their welcome is in many frames now and then; al
   expect(new Set(rolling.map(({ amount = 0 }) => amount > 0.7)).size).toBe(2)
 })
 
-test('in runs of hours faults take their time, and two nodes live on', () => {
+test('multi-hour plans have fewer faults per minute and never stop two of the nodes', () => {
   const [short, long] = [20, 360].map(minutes =>
     SEEDS.slice(0, 20).map(seed => planMesh({ seed, mix: 'task-crash', minutes, nodes: 4 })),
   )
@@ -230,7 +230,7 @@ test('in runs of hours faults take their time, and two nodes live on', () => {
   expect(new Set(struck.flatMap(({ nodes }) => nodes))).toEqual(new Set([2, 3]))
 })
 
-test('a night on which clocks change begins shortly before it, and it is one by the clocks themselves', () => {
+test('daylight saving plans start shortly before a real transition', () => {
   const nights = new Set(plans('task-night').map(({ tasks }) => tasks?.night))
   expect([...nights].every(night => night !== undefined && NIGHTS.includes(night))).toBe(true)
   expect(nights.size).toBe(NIGHTS.length)
@@ -246,7 +246,7 @@ test('a night on which clocks change begins shortly before it, and it is one by 
   expect(plans('task-calm').every(({ wallMs, tasks }) => wallMs === undefined && !tasks?.night)).toBe(true)
 })
 
-test('clocks are wrong by milliseconds, and by minutes up to ten; a bridge leaves one node that hears both sides', () => {
+test('clock skew ranges from milliseconds to ten minutes, and a bridge partition leaves one node connected to both sides', () => {
   const strikes = plans('task-clocks', 20).flatMap(plan => plan.strikes)
   const wrong = strikes
     .filter(({ fault }) => fault === 'clock-skew')

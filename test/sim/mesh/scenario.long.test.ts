@@ -1,4 +1,4 @@
-/** Scenarios: a seed's plan as data is the same run, what is wrong with a file is said, and all that are kept pass. */
+/** Tests that a saved scenario reproduces its simulation, and that invalid scenario files get clear errors. */
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -33,8 +33,8 @@ function through(plan: MeshPlan, seed: number, minutes: number): MeshPlan {
   return planOf(readScenario(file))
 }
 
-describe('a plan that is written and read', () => {
-  test.each([...Object.keys(MESH_MIXES), ANY_MIX])('is what it was: mix %s', mix => {
+describe('a saved and reloaded plan', () => {
+  test.each([...Object.keys(MESH_MIXES), ANY_MIX])('is unchanged: mix %s', mix => {
     for (let seed = 0; seed < 3; seed++) {
       const plan = planMesh({ seed, mix, minutes: 2 })
       const faults = [...new Set(plan.strikes.map(({ fault }) => fault))]
@@ -43,14 +43,14 @@ describe('a plan that is written and read', () => {
     }
   })
 
-  test('is the same run', async () => {
+  test('gives the same trace hash', async () => {
     const run = { seed: 3, minutes: 0.2 }
     const plan = planMesh({ ...run, mix: 'task-crash', nodes: 3 })
     const { hash } = await runMesh({ ...run, mix: 'task-crash', nodes: 3 })
     expect((await runPlan(through(plan, run.seed, run.minutes), run)).hash).toBe(hash)
   })
 
-  test('has a line for each node, strike and call, and can be read', () => {
+  test('has one line per node, fault and call', () => {
     const strike = { fault: 'crash', atMs: 1, lastsMs: 2, nodes: [1] }
     const text = textOf({ ...CALM, strikes: [strike, { ...strike, atMs: 5 }] })
     expect(text).toContain('    { "fault": "crash", "atMs": 1, "lastsMs": 2, "nodes": [ 1 ] },\n')
@@ -71,7 +71,7 @@ const counted = (counters: Readonly<Record<string, number>>): object =>
   Object.fromEntries(Object.entries(counters).filter(([name]) => !name.endsWith(', ms')))
 
 test.each(['task-calm', 'task-night'])(
-  'calls that are written down one by one are made, and are what users asked for: mix %s',
+  'replaying recorded calls reproduces the generated workload: mix %s',
   async mix => {
     const run = { seed: 5, minutes: 0.2 }
     const drawn = planMesh({ ...run, mix, nodes: 3 })
@@ -87,12 +87,12 @@ test.each(['task-calm', 'task-night'])(
     const again = await runPlan(planned, { ...run, keepsCalls: true })
     expect(again.faults).toEqual([])
     expect(again.calls).toEqual(calls)
-    // Of what comes at one instant the calls may come first.
+    // Calls may now run before other events with the same timestamp.
     expect(counted(again.counters)).toEqual(counted(counters))
   },
 )
 
-describe('refuses', () => {
+describe('scenario validation rejects', () => {
   const strike = { fault: 'crash', atMs: 1, lastsMs: 1, nodes: [0] }
   const call = { atMs: 1, client: 0, method: 'cancel', tasks: [{ id: 'a' }] }
   test.each([
@@ -129,7 +129,7 @@ describe('refuses', () => {
     expect(() => checkScenario(JSON.parse(JSON.stringify(value)))).toThrow(why)
   })
 
-  test('a file that is not there, or no JSON, and names it', () => {
+  test('a missing or malformed file, and names it', () => {
     expect(() => readScenario(join(dir, 'none.json'))).toThrow('none.json')
     const file = join(dir, 'broken.json')
     writeFileSync(file, '{ "seed": 1,')

@@ -1,6 +1,6 @@
 /**
- * The scenarios that are kept (sim/scenarios): each a bug that was found once, as small as it could be made. All pass; those
- * whose bug can be put back fail with it, by the word of the judge that they name.
+ * Runs the regression scenarios in sim/scenarios. Each is a minimized reproduction of a past bug and must pass. If the
+ * bug exists as a mutant, the scenario's checker must detect it.
  */
 
 import { readdirSync } from 'node:fs'
@@ -13,7 +13,10 @@ import { judgeOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
 
 const FOLDER = join(import.meta.dirname, '../../../sim/scenarios')
 const NAMES = readdirSync(FOLDER).filter(name => name.endsWith('.json'))
-/** Three times what all take together; counted, as machines differ. If seeds that miss their bugs take more: sim/reseed.ts. */
+/**
+ * Three times the events that all scenarios need. Counting events is independent of machine speed. If outdated seeds
+ * exceed the budget, run sim/reseed.ts.
+ */
 const EVENTS_MAX = 1_800_000
 
 const SEEDS = 15
@@ -27,7 +30,10 @@ async function run(scenario: Scenario, mutant: string | undefined, keepsCalls = 
   return result
 }
 
-/** Found by the checker that it names. A change of the engine's timing may spoil a seed: then one of the next ones finds it. */
+/**
+ * Returns whether the scenario's checker detects its mutant. Tries several seeds, because a timing change in the engine
+ * can invalidate one.
+ */
 async function isFound(scenario: Scenario): Promise<boolean> {
   for (let seed = scenario.seed; seed < scenario.seed + SEEDS; seed++) {
     const { faults } = await run({ ...scenario, seed }, scenario.mutant)
@@ -36,7 +42,7 @@ async function isFound(scenario: Scenario): Promise<boolean> {
   return false
 }
 
-test.each(NAMES)('%s passes, and fails with its bug', async name => {
+test.each(NAMES)('%s passes, and fails with its mutant', async name => {
   const scenario = readScenario(join(FOLDER, name))
   expect(scenario.about.length).toBeGreaterThan(40)
   expect(textOf(scenario)).toBe(textOf(JSON.parse(textOf(scenario))))
@@ -44,17 +50,17 @@ test.each(NAMES)('%s passes, and fails with its bug', async name => {
   if (scenario.mutant !== undefined) expect(await isFound(scenario)).toBe(true)
 })
 
-test('they take little, all together', () => {
+test('all scenarios together stay within the event budget', () => {
   expect(events).toBeGreaterThan(0)
   expect(events).toBeLessThan(EVENTS_MAX)
 })
 
-test('each old bug that can be put back has its scenario', () => {
+test('every mutant of a past bug has a scenario', () => {
   const mutants = NAMES.map(name => readScenario(join(FOLDER, name)).mutant)
   for (const { name } of OLD_BUGS) expect(mutants).toContain(name)
 })
 
-test('a scenario of a known bug among troubles that have nothing to do with it is shrunk to what it takes', async () => {
+test('shrinking removes unrelated faults and still reproduces the bug', async () => {
   const small = readScenario(join(FOLDER, 'ack-at-w-1.json'))
   const minutes = small.minutes + 0.1
   const troubles = [

@@ -1,4 +1,4 @@
-/** The shrinker: what is left is needed, the judge is the same, and it ends. Runs are made up. */
+/** Tests with fake simulations that the shrinker minimizes a scenario, preserves the failing checker and terminates. */
 
 import { describe, expect, test } from 'vitest'
 import { planMesh } from '../../../sim/mesh/planner.ts'
@@ -14,7 +14,7 @@ const CALLS: readonly PlannedCall[] = Array.from({ length: 40 }, (_, i) => ({
   tasks: [{ id: `task-${i}`, spec: { inMs: 5 } }],
 }))
 
-/** Fails by what it says for as long as this holds. */
+/** Creates a fake simulator whose violations are decided by `fails`. */
 function made(
   fails: (scenario: Scenario) => readonly string[] | boolean,
 ): ShrinkPorts & { runs: Scenario[] } {
@@ -41,8 +41,8 @@ function seed(nodes: number | undefined, mix = 'task-storm', minutes = 3): Scena
   return scenarioOf(plan, { about: 'a seed', seed: 7, minutes })
 }
 
-describe('of a scenario that fails', () => {
-  test('only the strikes stay that it takes, and no more time than they need', async () => {
+describe('shrinking a failing scenario', () => {
+  test('keeps only the necessary faults and duration', async () => {
     const before = seed(5, 'task-crash')
     expect(before.strikes.length).toBeGreaterThan(8)
     const ports = made(each => has(each, 'power-cut') && has(each, 'slow-disk'))
@@ -55,7 +55,7 @@ describe('of a scenario that fails', () => {
     expect(tries).toBe(ports.runs.length)
   })
 
-  test('only the nodes stay that it takes, under numbers that fit', async () => {
+  test('keeps only the necessary nodes and renumbers them', async () => {
     const strike = { fault: 'crash', atMs: 10, lastsMs: 50, nodes: [6] }
     const cut = { fault: 'halves', atMs: 20, lastsMs: 50, nodes: [0, 1, 2, 6], others: [3, 4, 5, 7] }
     const before = { ...seed(8, 'calm'), strikes: [strike, cut] }
@@ -66,7 +66,7 @@ describe('of a scenario that fails', () => {
     expect([...(sides?.nodes ?? []), ...(sides?.others ?? [])].toSorted()).toEqual([0, 1, 2])
   })
 
-  test('the calls of users are listed one by one, and only those that the failure needs stay', async () => {
+  test('records the client calls and keeps only the necessary ones', async () => {
     const ports = made(
       ({ tasks }) =>
         tasks !== undefined &&
@@ -78,7 +78,7 @@ describe('of a scenario that fails', () => {
     expect(scenario.strikes).toEqual([])
   })
 
-  test('of a call only the tasks stay that it takes, as plain as they can be', async () => {
+  test('keeps only the necessary tasks of a call and simplifies them', async () => {
     const policy = { priority: 3 }
     const tasks = ['a', 'b', 'c'].map(id => ({
       id,
@@ -100,7 +100,7 @@ describe('of a scenario that fails', () => {
     expect(scenario.tasks?.calls).toEqual([left])
   })
 
-  test('users stay a draw if their calls alone do not fail', async () => {
+  test('keeps the random workload if the recorded calls do not reproduce the failure', async () => {
     const ports = made(({ tasks }) => tasks !== undefined && tasks.calls === undefined)
     const { scenario } = await shrink(seed(3, 'task-calm'), ports, OPTIONS)
     expect(scenario.tasks).toEqual({
@@ -112,7 +112,7 @@ describe('of a scenario that fails', () => {
     })
   })
 
-  test('a scenario that fails another checker does not count', async () => {
+  test('ignores candidates that fail only another checker', async () => {
     const ports = made(each =>
       has(each, 'power-cut') ? ['cancel: another', 'durability: a is lost'] : ['cancel: another'],
     )
@@ -120,7 +120,7 @@ describe('of a scenario that fails', () => {
     expect(scenario.strikes.map(({ fault }) => fault)).toEqual(['power-cut'])
   })
 
-  test('no more is run than is allowed, and the best so far is given', async () => {
+  test('stops at triesMax and returns the best result so far', async () => {
     const before = seed(8)
     const ports = made(() => true)
     const { scenario, tries } = await shrink(before, ports, { ...OPTIONS, triesMax: 1 })
@@ -129,18 +129,18 @@ describe('of a scenario that fails', () => {
     expect(scenario.nodes).toEqual(before.nodes)
   })
 
-  test('nothing is run twice, and it ends where nothing can go', async () => {
+  test('runs no candidate twice and terminates when nothing can be removed', async () => {
     const before = seed(6, 'task-crash')
     const text = JSON.stringify(before)
     const ports = made(each => JSON.stringify(each) === text)
     const { scenario } = await shrink(before, ports, OPTIONS)
     expect(JSON.stringify(scenario)).toBe(text)
     const texts = ports.runs.map(each => JSON.stringify(each))
-    // The calls of the users are asked for in a run of their own.
+    // Recording the client calls takes one extra simulation.
     expect(texts.length - new Set(texts).size).toBeLessThanOrEqual(1)
   })
 })
 
-test('the checker is named before the colon', () => {
+test('the checker name is the text before the first colon', () => {
   expect(judgeOf('durability: a: was lost\n  12 s')).toBe('durability')
 })

@@ -1,4 +1,4 @@
-/** The checkers of tasks on histories made by hand: each passes a correct one, and refuses the fault that it is for. */
+/** Tests that each task checker accepts correct constructed histories and rejects violations. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { Attempt, Method, Spec } from '../../../sim/history.ts'
@@ -38,7 +38,7 @@ let serial = 0
 beforeEach(() => {
   const clock = new VirtualClock({ wallMs: 0 })
   history = new MeshHistory(clock)
-  // The wall clock shows what the monotonic one does.
+  // The wall clock equals the monotonic clock.
   tasks = new TaskHistory(0)
   history.tasks = tasks
   Object.assign(history, { healedAt: 180_000, agreedAt: 185_000, restsAt: 195_000, endedAt: ENDED_AT })
@@ -65,7 +65,7 @@ function spec(schedule: Schedule, changes: Partial<Spec> = {}): Spec {
   }
 }
 
-/** A call that was answered 5 ms after it was sent, unless it says otherwise. */
+/** Records a call. By default it is acknowledged after 5 ms. */
 function call(story: MeshStory, method: Method, sentAt: number, changes: Partial<MeshOp> = {}): MeshOp {
   const op: MeshOp = {
     method,
@@ -98,7 +98,7 @@ function oneShot(id: string, sentAt: number, at: number, changes: Partial<MeshOp
   })
 }
 
-/** An attempt of 10 ms on node 0 that completed, unless it says otherwise. */
+/** Records an attempt. By default it completes on node 0 after 10 ms. */
 function ran(op: MeshOp, startedAt: number, changes: Partial<Attempt> = {}): Attempt {
   const story = op.story as MeshStory
   const schedule = op.spec?.schedule
@@ -131,7 +131,7 @@ function ran(op: MeshOp, startedAt: number, changes: Partial<Attempt> = {}): Att
 
 const AT_MOST_ONCE: Policy = { ...DEFAULT_POLICY, guarantee: 'at-most-once' }
 
-/** The list of past runs has this one alone. */
+/** Makes this run the only entry in the run history. */
 function listed(id: string, state: RunView['state']): void {
   tasks.pastRuns = [{ id, state } as RunView]
 }
@@ -198,7 +198,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('passes what was carried out, and refuses what was acknowledged and never started', () => {
+  test('rejects an acknowledged task that never started', () => {
     ran(oneShot('a', 1000, 20_000), 20_001)
     expect(judged(durability)).toEqual([])
     oneShot('b', 1000, 20_000)
@@ -207,7 +207,7 @@ describe('durability', () => {
     ])
   })
 
-  test('an attempt that did not end is no end, and the last of all attempts is one', () => {
+  test('a run counts as finished only when its last attempt has ended', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: 'killed' })
     ran(op, 21_000, { end: 'failed', attempt: 2 })
@@ -216,7 +216,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('a worker that was lost with the last of all attempts leaves none', () => {
+  test('losing the worker during the last attempt finishes the run', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: 'orphaned', attempt: DEFAULT_POLICY.retry.max - 1 })
     expect(judged(durability)).toHaveLength(1)
@@ -224,7 +224,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('of what many asked for it wants one run, or a next attempt that is far off by the clock where the last one failed', () => {
+  test("a deduplicated task needs one run, or a retry that is not yet due by the failing node's clock", () => {
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = call(tasks.story('key', true), 'schedule', 1000, { spec: spec(schedule), outcome: 'created' })
     expect(judged(durability)).toEqual(['key was made at 1.005 s, and was never carried out'])
@@ -234,7 +234,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('asks nothing of what was cancelled, refused, not answered, or due in the last moment', () => {
+  test('ignores tasks that were cancelled, rejected, unacknowledged or due at the very end', () => {
     call(oneShot('a', 1000, 20_000).story as MeshStory, 'cancel', 2000, { answer: { cancelled: true } })
     oneShot('b', 1000, 20_000, { outcome: 'INVALID' })
     oneShot('c', 1000, 20_000, { ackAt: undefined, outcome: undefined })
@@ -247,7 +247,7 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
   })
 
-  test('of changes that two owners may have taken it does not say which holds', () => {
+  test('does not decide between changes that two different owners may have accepted', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshStory, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
     expect(judged(durability)).toHaveLength(1)
@@ -257,13 +257,13 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('a single change must last in a partition, too', () => {
+  test('a single change must survive a partition', () => {
     strike('halves', 500, 9000, [0], [1, 2])
     oneShot('a', 1000, 20_000)
     expect(judged(durability)).toHaveLength(1)
   })
 
-  test('future tasks are on all stores that are listed for their range', () => {
+  test('future tasks must be on all replicas of their range', () => {
     oneShot('a', 1000, ENDED_AT + 60_000)
     const has = new Map([['a', '…']])
     tasks.inspections = [looked(0, 3, { records: has }), looked(1, 3, { records: has }), looked(2, 4)]
@@ -276,7 +276,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual(['a was acknowledged at 1.005 s, lies ahead, and no store has it'])
   })
 
-  test('an instant with misfire skip is also skipped when its task is resumed late', () => {
+  test('misfire skip may skip an occurrence of a task that is resumed late', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
@@ -287,7 +287,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('a node that need not know of the resume may pass over instants of a paused task', () => {
+  test('a node that may have missed the resume may skip occurrences of a paused task', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy: skips }) })
@@ -303,13 +303,13 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
   })
 
-  test('a node that was alone, with a clock that is behind, may create a task that was cancelled before', () => {
+  test('an earlier cancel may override a creation on an isolated node with a slow clock', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshStory, 'cancel', 8000, { answer: { cancelled: true } })
     const again = oneShot('a', 15_000, 20_000)
     expect(judged(durability)).toHaveLength(1)
     tasks.skews.push({ at: 14_000, node: 0, ms: -6900 })
-    // It was answered at once: its node knew of the cancel.
+    // The call was acknowledged immediately, so its node knew about the cancel.
     expect(judged(durability)).toHaveLength(1)
     again.answers.unshift({ at: 15_001, node: 0, code: 'NOT_OWNER' })
     expect(judged(durability)).toHaveLength(1)
@@ -325,7 +325,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('misfire skip may follow the clock of a node that was up, and no other', () => {
+  test('misfire skip may rely only on the clock of a running node', () => {
     const skips: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'skip', max: 100, afterMs: 60_000 } }
     const at = ENDED_AT + 60_000
     const schedule: Schedule = { kind: 'at', at }
@@ -337,7 +337,7 @@ describe('durability', () => {
     }
     wrong(100_000, 110_000, at + 60_000 - 105_000)
     expect(judged(durability)).toEqual([])
-    // Its clock was never seen as too late, only before the call, or not at all.
+    // The clock was not fast enough, was fast only before the call, or was never read.
     wrong(100_000, 110_000, at + 60_000 - 110_001)
     expect(judged(durability)).toHaveLength(1)
     wrong(10_000, 49_000, 600_000)
@@ -350,7 +350,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual(['b was acknowledged at 50.005 s, lies ahead, and no store has it'])
   })
 
-  test('the retry of a run that failed by a fast clock comes at that time, and the task is kept until then', () => {
+  test('a retry delayed by a fast clock requires the task to stay stored', () => {
     const op = oneShot('a', 1000, 20_000)
     const failed = ran(op, 20_001, { end: 'failed', endedWall: 20_011 })
     tasks.inspections = [looked(0, 3, { records: new Map([['a', '…']]) }), looked(1, 3)]
@@ -365,7 +365,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('a task that recurs for ever is there in the end', () => {
+  test('an endless recurring task must still be stored at the end', () => {
     const schedule: Schedule = { kind: 'every', everyMs: 5000, from: 'phase', anchor: 0 }
     const op = call(tasks.story('a'), 'schedule', 1000, { spec: spec(schedule) })
     ran(op, 5000)
@@ -373,7 +373,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual(['a recurs, and no store has it'])
   })
 
-  test('a run by hand that was acknowledged is carried out', () => {
+  test('an acknowledged manual run must execute', () => {
     const op = oneShot('a', 1000, ENDED_AT + 60_000)
     call(op.story as MeshStory, 'trigger', 30_000, { answer: { run: 'a@30001' } })
     expect(judged(durability)).toEqual([
@@ -383,7 +383,7 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
   })
 
-  test('the last attempt may have been lost on its way to a worker that was cut off', () => {
+  test('the last attempt may be lost in transit to a partitioned worker', () => {
     const policy = { ...DEFAULT_POLICY, retry: { ...DEFAULT_POLICY.retry, max: 3 } }
     const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
     ran(op, 20_001, { end: 'failed' })
@@ -397,11 +397,11 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
   })
 
-  test('each worker that is lost may take an attempt with it that it had not begun', () => {
+  test('each lost worker may consume an attempt that never started', () => {
     listed('a@20000', 'failed')
     const policy = { ...DEFAULT_POLICY, retry: { ...DEFAULT_POLICY.retry, max: 3 }, timeoutMs: 1000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
-    // Its handler went on after its time was over.
+    // The handler kept running after its timeout.
     ran(op, 20_001, { end: 'orphaned', endedAt: 23_000 })
     history.ends.push({ at: 22_000, node: 0 })
     expect(judged(durability)).toHaveLength(1)
@@ -422,13 +422,13 @@ describe('durability', () => {
     expect(lost()).toEqual(['b'])
   })
 
-  test('a follow-up of a completed run is carried out, and no other', () => {
+  test('a follow-up must execute only if its parent run completed', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
     const story = tasks.story(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: 20_010 })
     story.parent = { runId: maker.runId, spec: child, attempts: [maker] }
     expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
-    // Its worker is another node's, and its end comes after the cancel.
+    // The worker is on another node, so the outcome arrives after the cancel.
     const cancelled = call(maker.story as MeshStory, 'cancel', (maker.endedAt as number) + 20)
     expect(judged(durability)).toHaveLength(1)
     cancelled.answers[0] = { at: 20_050, node: 1, code: 'done' }
@@ -467,7 +467,7 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
   })
 
-  test('a follow-up is lost with the completion of an at-most-once run, unless that has counted', () => {
+  test('the follow-up of an at-most-once run may be lost only if the completion was not accepted', () => {
     const at: Schedule = { kind: 'at', at: 20_000 }
     const maker = ran(oneShot('a', 1000, 20_000, { spec: spec(at, { policy: AT_MOST_ONCE }) }), 20_001)
     const { runId } = maker
@@ -518,7 +518,7 @@ describe('durability', () => {
     started(1, 90_000)
     history.starts.push({ ...(history.starts[0] as (typeof history.starts)[0]), at: 80_000, disk: 2 })
     expect(complaints()).toEqual([])
-    // Another would have it by then.
+    // Another replica would have the run by then.
     history.starts.splice(1, 1)
     started(1, 70_000)
     expect(complaints()).toHaveLength(1)
@@ -534,7 +534,7 @@ describe('durability', () => {
     expect(complaints()).toEqual([])
   })
 
-  test('a follow-up that lies ahead, by a clock that was wrong, is in all stores that should have it', () => {
+  test('a follow-up delayed by a wrong clock must be stored on all replicas', () => {
     const maker = ran(oneShot('a', 1000, 20_000), 20_001)
     const story = tasks.story(`${maker.runId}/0`)
     const child = spec({ kind: 'at', at: ENDED_AT + 60_000 })
@@ -553,17 +553,17 @@ describe('cancel', () => {
     return op
   }
 
-  test.each([true, false])('refuses a start after it in a calm mesh, firm: %s', firm => {
+  test.each([true, false])('rejects a start after a cancel in a fault-free mesh (firm: %s)', firm => {
     ran(cancelled(firm), 20_001)
     expect(judged(cancel)).toHaveLength(1)
   })
 
-  test('passes a start before it, or under way when it was answered', () => {
+  test('accepts a start that was in flight when the cancel was acknowledged', () => {
     ran(cancelled(true), 19_009)
     expect(judged(cancel)).toEqual([])
   })
 
-  test('a node that was cut off then, and found the others down afterwards, may start it, and no node after it', () => {
+  test('only a node that was partitioned during the cancel and then found its peers down may start the run', () => {
     const op = oneShot('a', 1000, 60_000)
     call(op.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: true, firm: true } })
     ran(op, 60_001, { client: 1 })
@@ -576,7 +576,7 @@ describe('cancel', () => {
     expect(judged(cancel)).toHaveLength(1)
   })
 
-  test('a trigger that was refused, and is carried out when it is sent again after a pause, starts what it asked for', () => {
+  test('a rejected trigger that succeeds when resent after a pause may start its run', () => {
     const { story } = oneShot('a', 1000, 200_000)
     const trigger = call(story as MeshStory, 'trigger', 2000, { outcome: 'NOT_FOUND' })
     call(story as MeshStory, 'pause', 3000, { answer: { paused: true, firm: true } })
@@ -587,14 +587,14 @@ describe('cancel', () => {
     expect(judged(cancel)).toHaveLength(1)
     trigger.answers[1] = { at: 5003, node: 0, code: 'done' }
     expect(judged(cancel)).toEqual([])
-    // Not what started before, nor what an answered one asked for.
+    // This excuses neither an earlier start nor the run of an already acknowledged trigger.
     trigger.sends[1] = { at: 5003, node: 0 }
     expect(judged(cancel)).toHaveLength(1)
     Object.assign(trigger, { outcome: 'done', sends: [{ at: 5000, node: 0 }] })
     expect(judged(cancel)).toHaveLength(1)
   })
 
-  test('a run that was handed out before may start late on a busy machine, if its worker was told of the cancel', () => {
+  test('a dispatched run may start late on a busy machine if its worker was notified of the cancel', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshStory, 'cancel', 20_005, { answer: { cancelled: true, firm: true } })
     const attempt = ran(op, 20_050, { abortReason: 'cancelled' })
@@ -612,7 +612,7 @@ describe('cancel', () => {
     expect(judged(cancel)).toEqual([])
   })
 
-  test('a crash is no reason, and two are one for who takes over if it was not firm', () => {
+  test('one crash excuses no start, and two crashes excuse it only if the cancel was not firm', () => {
     history.ends.push({ at: 19_500, node: 0 })
     const [firm, soft] = [cancelled(true), oneShot('b', 1000, 20_000)]
     call(soft.story as MeshStory, 'cancel', 19_000, { answer: { cancelled: true, firm: false } })
@@ -624,19 +624,19 @@ describe('cancel', () => {
     expect(history.counters['started after a cancel: several down']).toBe(1)
   })
 
-  test('a node that was unsure of its ranges before may have made a change that beats it, and be down with that', () => {
+  test('a node with unconfirmed ranges may override the cancel and then crash', () => {
     const op = cancelled(true)
     ran(op, 20_001)
     history.ends.push({ at: 18_000, node: 0 }, { at: 18_000, node: 1 })
     started(2, 1000)
     op.sends.push({ at: 18_500, node: 2 })
-    // It is there, and has the cancel as well.
+    // The node is up, so it has the cancel too.
     expect(judged(cancel)).toHaveLength(1)
     history.ends.push({ at: 18_900, node: 2 })
     expect(judged(cancel)).toEqual([])
   })
 
-  test('a node that is cut off may still start it, and the others may not', () => {
+  test('only a partitioned node may start a cancelled run', () => {
     strike('isolate', 19_500, 40_000, [2], [0, 1])
     const op = cancelled(true)
     ran(op, 20_001, { client: 2 })
@@ -665,7 +665,7 @@ describe('cancel', () => {
     expect(judged(cancel)).toEqual([])
   })
 
-  test('a pause holds back what falls due after it, until somebody resumes', () => {
+  test('a paused task must not start until it is resumed', () => {
     const op = oneShot('a', 1000, 20_000)
     call(op.story as MeshStory, 'pause', 19_000, { answer: { paused: true, firm: true } })
     ran(op, 25_000)
@@ -676,7 +676,7 @@ describe('cancel', () => {
 })
 
 describe('duplicates', () => {
-  test('a crash loses a completion for as long as links are jammed', () => {
+  test('a crash may lose a completion only while links are congested', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     history.ends.push({ at: 35_000, node: 0 })
@@ -687,7 +687,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('passes a retry of what failed, and refuses one of what completed, or runs', () => {
+  test('accepts a retry of a failed attempt, but not of a completed or running attempt', () => {
     const failed = oneShot('a', 1000, 20_000)
     ran(failed, 20_001, { end: 'failed' })
     ran(failed, 21_001, { attempt: 2, client: 1 })
@@ -713,7 +713,7 @@ describe('duplicates', () => {
     ['out of reach', () => justStarted(1, 0)],
     ['out of reach', () => justStarted(0, 1)],
     ['several down', () => history.ends.push({ at: 22_000, node: 1 }, { at: 23_000, node: 2 })],
-  ])('bears and counts one after a %s', (kind, happen) => {
+  ])('accepts and counts a duplicate after a %s', (kind, happen) => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
@@ -722,7 +722,7 @@ describe('duplicates', () => {
     expect(history.counters[`duplicates, completed twice: ${kind}`]).toBe(1)
   })
 
-  test('a node that goes on after a stop starts nothing that others ran meanwhile, and was away rightly', () => {
+  test('a node that resumes after suspension must not start runs that others have executed', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
@@ -731,7 +731,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toHaveLength(1)
   })
 
-  test('after a cut it takes longer until they have met again where machines are busy', () => {
+  test('partition recovery may take longer on busy machines', () => {
     const op = oneShot('a', 1000, 40_000)
     ran(op, 40_001)
     ran(op, 42_000, { client: 1 })
@@ -741,7 +741,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('on a busy machine a run comes to its worker long after its node has died', () => {
+  test('on a busy machine a run may reach its worker long after its node died', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 22_000, { end: 'orphaned' })
     ran(op, 25_000, { client: 1 })
@@ -751,7 +751,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('on a busy machine that of a node that has died may also be the second to start', () => {
+  test("on a busy machine the dead node's attempt may start second", () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 22_000, { client: 1 })
     ran(op, 22_400)
@@ -761,14 +761,14 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('an attempt has failed when its time is over, also if its handler goes on', () => {
+  test('a timed-out attempt counts as failed even if its handler keeps running', () => {
     const policy: Policy = { ...DEFAULT_POLICY, timeoutMs: 1000 }
     const schedule: Schedule = { kind: 'at', at: 20_000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec(schedule, { policy }) })
     const first = ran(op, 20_001, { endedAt: 21_005 })
     const again = ran(op, 21_001, { attempt: 2 })
     expect(judged(duplicates)).toEqual([])
-    // It was in time after all, or was tried again before that.
+    // These are violations: the attempt finished in time, or was retried before its timeout.
     first.endedAt = 20_500
     expect(judged(duplicates)).toHaveLength(1)
     Object.assign(first, { endedAt: 21_005 })
@@ -776,7 +776,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toHaveLength(1)
   })
 
-  test('a node that was stopping and lived on was held for away by mistake, if it was live again', () => {
+  test('a stopping node that becomes live again counts as falsely suspected', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
@@ -788,7 +788,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('a second start is explained by an owner that was stopped and handed the run to a worker when it went on', () => {
+  test('a suspended owner that forwards the run on resuming excuses a second start', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 40_000)
@@ -812,7 +812,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toHaveLength(1)
   })
 
-  test('a node that was cut off and had tried the run goes by what it knew, wherever it has it run', () => {
+  test('a partitioned node may retry its own failed attempt on any worker', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     const attempt = ran(op, 20_001, { client: 1, end: 'failed' })
@@ -823,7 +823,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).not.toEqual([])
   })
 
-  test('a completion is with its node alone as long as the other that should keep it is cut off', () => {
+  test('a completion is unreplicated while the other replica is partitioned', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 60_000, { client: 1 })
@@ -835,7 +835,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('a run that went to another node, as its own had no worker, is lost with its own', () => {
+  test('a forwarded run may repeat if its owner is lost', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001, { end: undefined, endedAt: undefined })
     ran(op, 25_000, { client: 1 })
@@ -848,7 +848,7 @@ describe('duplicates', () => {
   test.each<[string, () => void]>([
     ['stopped', () => history.stops.push({ at: 19_950, node: 2, graceMs: 0 })],
     ['died', () => history.ends.push({ at: 19_950, node: 2 })],
-  ])('a run was on its way to another node when its own %s', (_what, happen) => {
+  ])('a forwarded run may repeat if it was in transit when its owner %s', (_what, happen) => {
     const op = oneShot('a', 1000, 19_900)
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
@@ -858,7 +858,7 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('links over which no answer comes in time are cut; slow ones are not, nor is a busy machine', () => {
+  test('links that time out count as a partition, but slow links and busy machines do not', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 25_000, { client: 1 })
@@ -893,7 +893,7 @@ describe('duplicates', () => {
     ['a restart long after', () => history.stops.push({ at: 31_000, node: 0, graceMs: 0 })],
     ['a slow disk', () => strike('slow-disk', 15_000, 30_000)],
     ['a partition that is long over', () => strike('halves', 1000, 3000, [0], [1, 2])],
-  ])('%s is no reason', (_what, happen) => {
+  ])('%s does not excuse a duplicate', (_what, happen) => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 20_001)
     ran(op, 35_000, { client: 1 })
@@ -906,7 +906,7 @@ describe('duplicates', () => {
 })
 
 describe('requests', () => {
-  test('passes one life and one run of what was sent many times, and refuses two', () => {
+  test('a resent creation must produce only one generation', () => {
     const op = oneShot('a', 1000, 20_000, { sendCount: 4 })
     ran(op, 20_001)
     expect(judged(requests)).toEqual([])
@@ -924,14 +924,14 @@ describe('requests', () => {
     expect(judged(requests)).toEqual(['a was created once and triggered 1 times, and has 3 runs'])
   })
 
-  test('an id that was made again may live again', () => {
+  test('a recreated id may have a second generation', () => {
     const op = oneShot('a', 1000, 2000)
     ran(op, 2001)
     ran(oneShot('a', 5000, 6000), 6001, { life: 2 })
     expect(judged(requests)).toEqual([])
   })
 
-  test('a task created on both sides of a partition may have two lives, also if one side crashed; a crash alone is no reason', () => {
+  test('a partition excuses a second generation, but a crash alone does not', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
     ran(op, 2001, { end: 'failed' })
     ran(op, 8900, { life: 2 })
@@ -959,7 +959,7 @@ describe('requests', () => {
     expect(judged(requests)).toEqual([])
   })
 
-  test('a task created while two of three were down may have two lives', () => {
+  test('a task created while two of three nodes were down may have two generations', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
     ran(op, 2001, { end: 'failed' })
     ran(op, 8900, { life: 2 })
@@ -969,14 +969,14 @@ describe('requests', () => {
     expect(judged(requests)).toEqual([])
   })
 
-  test('refuses a call that was never answered', () => {
+  test('rejects a call that never got a response', () => {
     oneShot('a', 1000, ENDED_AT + 1, { ackAt: undefined, outcome: undefined })
     expect(judged(requests)[0]).toMatch(/^schedule a n=\d+ was never answered$/)
   })
 })
 
 describe('timeliness', () => {
-  test('refuses a start before its instant, by the clock of whoever may have found it due', () => {
+  test('rejects an early start unless clock skew explains it', () => {
     ran(oneShot('a', 1000, 20_000), 20_000)
     expect(judged(timeliness)).toEqual([])
     ran(oneShot('b', 1000, 20_000), 19_950, { client: 1 })
@@ -985,14 +985,14 @@ describe('timeliness', () => {
     expect(judged(timeliness)).toEqual([])
   })
 
-  test('refuses a late start where nothing is the matter', () => {
+  test('rejects a late start without a recent fault', () => {
     ran(oneShot('a', 1000, 100_000), 102_000)
     expect(judged(timeliness)).toEqual(['a@100000 started 2000 ms late, and nothing was the matter for long'])
     strike('crash', 90_000, 95_000)
     expect(judged(timeliness)).toEqual([])
   })
 
-  test('a call that was late itself is not carried out late', () => {
+  test('a task that was already overdue when scheduled does not count as late', () => {
     ran(oneShot('a', 100_000, 50_000), 100_007)
     ran(oneShot('b', 100_000, 50_000, { sends: [{ at: 109_000, node: 1 }], ackAt: 109_800 }), 109_010)
     expect(judged(timeliness)).toEqual([])
@@ -1003,7 +1003,7 @@ describe('recurrence', () => {
   const every: Schedule = { kind: 'every', everyMs: 50_000, from: 'phase', anchor: 0 }
   const story = (): MeshStory => tasks.story('a')
 
-  test('refuses an occurrence that was passed over, unless there was trouble', () => {
+  test('rejects a skipped occurrence unless a fault explains it', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
     expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, and that was passed over; /)
@@ -1011,7 +1011,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('instants that a clock set far forward has passed stay passed when it is right again', () => {
+  test('occurrences skipped by a fast clock stay skipped after the clock is corrected', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 200_000, 250_000]) ran(op, at)
     ran(op, 60_000, { instant: 150_000 })
@@ -1025,7 +1025,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  /** One occurrence is missing, in trouble, of a task of which so many are caught up at once. */
+  /** Builds a history in which one occurrence is lost during a fault. The task catches up at most `max` occurrences. */
   function neverCaughtUp(max: number): MeshOp {
     const policy: Policy = { ...DEFAULT_POLICY, misfire: { kind: 'all', max, afterMs: 60_000 } }
     strike('isolate', 99_000, 110_000, [0], [1, 2])
@@ -1053,7 +1053,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('where all is to be caught up no trouble excuses, nor is a pause one', () => {
+  test('with misfire all, accepts an occurrence that is caught up late, even if the task is paused afterwards', () => {
     const op = neverCaughtUp(100)
     ran(op, 170_000, { instant: 100_000 })
     expect(judged(recurrence)).toEqual([])
@@ -1061,13 +1061,13 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('nor for more than are caught up at once, where a clock was set forward past so many', () => {
+  test('accepts a missing occurrence if a clock jump exceeded the catch-up limit', () => {
     neverCaughtUp(7)
     tasks.skews.push({ at: 98_000, node: 0, ms: 360_000 })
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('nor for what lies before an instant that ran by the definition before, by a fast clock', () => {
+  test('accepts missing occurrences before one that the previous definition ran on a fast clock', () => {
     const before = call(story(), 'schedule', 1000, { spec: spec(every) })
     ran(before, 20_000, { instant: 150_000 })
     const op = call(story(), 'schedule', 30_000, { spec: spec(every), outcome: 'replaced' })
@@ -1076,12 +1076,12 @@ describe('recurrence', () => {
     ran(op, 200_000)
     before.story?.attempts.shift()
     expect(judged(recurrence)[0]).toMatch(/^a was due at 50.000 s, and that was passed over; /)
-    // By that clock it may as well have been missed.
+    // With that clock, the occurrence may also have counted as missed.
     tasks.skews.push({ at: 20_000, node: 0, ms: 130_000 }, { at: 25_000, node: 0, ms: 0 })
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('asks only for as many as were asked for, and takes no more', () => {
+  test('requires exactly max occurrences', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec({ ...every, max: 2 }) })
     ran(op, 50_000)
     expect(judged(recurrence)).toHaveLength(1)
@@ -1091,7 +1091,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)[0]).toBe('a has 3 occurrences, its max is 2')
   })
 
-  test('refuses a run at an instant of no calendar, unless it was asked for by hand', () => {
+  test('rejects an off-schedule run unless it was triggered manually', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     ran(op, 120_000)
@@ -1100,7 +1100,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('a definition in the place of another begins by the clock that is behind, one of a new task by that of who calls', () => {
+  test("a replaced definition may start by the slowest clock, and a new task by the caller's clock", () => {
     call(story(), 'schedule', 1000, { spec: spec({ kind: 'at', at: 290_000 }) })
     const changes = { spec: spec(every, { madeAtWall: 103_000 }) }
     const op = call(story(), 'schedule', 103_000, { ...changes, outcome: 'replaced' })
@@ -1114,7 +1114,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toHaveLength(1)
   })
 
-  test('a trigger that was sent to two nodes is carried out late only by one that stood still', () => {
+  test('a trigger sent to two nodes may execute late only on a suspended node', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 150_000, 200_000, 250_000]) ran(op, at)
     call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, isRouted: true })
@@ -1124,7 +1124,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('a trigger that was refused is a new one when it comes again, if it is carried out then', () => {
+  test('a rejected trigger counts as new if it succeeds when resent', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 131_000, 150_000, 200_000, 250_000]) ran(op, at)
     const sends = [120_000, 130_995].map(at => ({ at, node: 0 }))
@@ -1135,7 +1135,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('a trigger that is repeated to one of few that are up, who may not know of it, makes another run', () => {
+  test('a trigger resent while a majority is down may create a second run', () => {
     const op = call(story(), 'schedule', 1000, { spec: spec(every) })
     for (const at of [50_000, 100_000, 120_000, 131_000, 150_000, 200_000, 250_000]) ran(op, at)
     const trigger = call(story(), 'trigger', 119_990, { answer: { run: 'a@120000' }, sendCount: 2 })
@@ -1145,11 +1145,11 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toEqual([])
   })
 
-  test('knows a night on which clocks change: what its gap moved is due an hour later, and once', () => {
+  test('an occurrence in a daylight saving gap is due once, an hour later', () => {
     const [{ at, tz }] = NIGHTS as [Night]
     tasks = new TaskHistory(at - 100_000)
     history.tasks = tasks
-    // 2:01 is not there; 3:01 is a minute after the change.
+    // 02:01 does not exist, and 03:01 is one minute after the transition.
     const schedule: Schedule = {
       kind: 'cron',
       pattern: '1 2 * * *',
@@ -1164,7 +1164,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toHaveLength(1)
   })
 
-  test('bears of hosts whose zone data differ what they disagree about, and no more', () => {
+  test('differing zone data excuses only the occurrences on which hosts disagree', () => {
     const [{ at, tz }] = NIGHTS as [Night]
     tasks = new TaskHistory(at - 100_000)
     history.tasks = tasks
@@ -1183,7 +1183,7 @@ describe('recurrence', () => {
     expect(judged(recurrence)).toHaveLength(2)
     const rule = { tz, at, wasAt: at + 7 * 86_400_000 }
     tasks.oldRules.push({ rule, to: 150_000 })
-    // In an hour, by the older data; what is at each hour is so by both.
+    // With the older data the nightly task is due an hour later. The hourly task is due with both.
     expect(judged(recurrence)).toEqual([expect.stringContaining(`b ${passedOver}`)])
     ran(op, 160_000, { instant: at + 60_000 })
     expect(judged(recurrence)).toEqual([])
@@ -1193,7 +1193,7 @@ describe('recurrence', () => {
 describe('convergence', () => {
   const equal = new Map([['a', 'text']])
 
-  test('passes one owner with equal records, and reports the faults of a range', () => {
+  test('accepts one owner with identical replicas and reports other range states', () => {
     const good = [0, 1, 2].map(node => looked(node, 3, { records: equal }))
     expect(unconverged(good).size).toBe(0)
     const why = (...changed: Inspection[]): string | undefined => unconverged(changed).get(3)
@@ -1208,7 +1208,7 @@ describe('convergence', () => {
     expect(why(...good, looked(4, 3, { isListed: false }))).toBeUndefined()
   })
 
-  test('lets the record of a task differ while that waits for a permit', () => {
+  test('replicas of a task may differ while it waits for a permit', () => {
     const flow = new FlowHistory(() => 0)
     const isApart = (): boolean =>
       unconverged([looked(0, 3, { records: equal }), looked(1, 3)], false, flow.waiting).size > 0
@@ -1221,7 +1221,7 @@ describe('convergence', () => {
     expect(isApart()).toBe(true)
   })
 
-  test('and while its owner says that the attempt after a lost one waits', () => {
+  test('replicas may differ while the owner reports that the retry of a lost attempt is waiting', () => {
     const isApart = (...waits: string[][]): boolean =>
       unconverged(
         waits.map((ids, node) =>
@@ -1233,8 +1233,8 @@ describe('convergence', () => {
     expect(isApart([], ['a'])).toBe(true)
   })
 
-  test('refuses a mesh that did not come there in time, and one that did not stay', () => {
-    // A change may be under way in the last moment; a second one that acts may not.
+  test('rejects a mesh that converges too late or diverges again', () => {
+    // A change may be in flight at the end, but a second owner is never allowed.
     tasks.inspections = [looked(0, 3, { records: equal }), looked(1, 3)]
     expect(judged(convergence)).toEqual([])
     tasks.apart = new Map([[3, 'range 3: nobody acts for it']])
@@ -1258,7 +1258,7 @@ describe('convergence', () => {
 describe('limits', () => {
   const calm = { timers: 5, connections: 2, queued: 0, running: 1, takesWork: true, withoutWorker: [] }
 
-  /** Three nodes, twice. */
+  /** Checks two resource samples from each of three nodes. */
   function gauged(changes: Partial<Gauge>, later: Partial<Gauge> = {}): string[] {
     tasks.gauges.length = 0
     for (const at of [200_000, 230_000]) {
@@ -1274,7 +1274,7 @@ describe('limits', () => {
     return judged(limits)
   }
 
-  test('passes idle nodes, and reports what a node has left over', () => {
+  test('accepts idle nodes and reports leaked resources', () => {
     expect(gauged({})).toEqual([])
     const both = (what: string): string[] =>
       ['200.000', '230.000'].map(at => `n1 at ${at} s, though all is well, ${what}`)
@@ -1286,13 +1286,13 @@ describe('limits', () => {
     expect(gauged({ withoutWorker: ['quick'] })).toEqual(both('finds nobody for runs of quick'))
   })
 
-  test('a node whose disk was full a moment ago has not found out yet', () => {
+  test('a node may stay unready briefly after its disk was full', () => {
     strike('disk-full', 190_000, 199_000, [1])
     expect(gauged({ takesWork: false })).toEqual(['n1 at 230.000 s, though all is well, takes no work'])
     expect(gauged({ takesWork: false }, { takesWork: true })).toEqual([])
   })
 
-  test('refuses timers that grow though nothing happens', () => {
+  test('rejects a growing timer count on an idle node', () => {
     expect(gauged({}, { timers: 15 })).toEqual([])
     expect(gauged({}, { timers: 20 })[0]).toBe(
       'n0 has 15 timers more than 30.000 s ago, and nothing happened',
@@ -1300,7 +1300,7 @@ describe('limits', () => {
   })
 })
 
-test('without tasks there is nothing to check', () => {
+test('task checkers pass a history without tasks', () => {
   oneShot('a', 1000, 20_000)
   history.tasks = undefined
   expect(TASK_CHECKERS.length).toBeGreaterThan(0)

@@ -1,4 +1,7 @@
-/** Which nodes are healthy, as it follows from the strikes. */
+/**
+ * Tests the ground truth of node health, derived from the injected faults. A "misled" node has a valid reason to
+ * suspect healthy peers.
+ */
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { MeshNode } from '../../../sim/mesh/node.ts'
@@ -74,20 +77,20 @@ async function disturb(act: () => void): Promise<void> {
 
 beforeEach(() => bed(5))
 
-test('a node is healthy for as long as nothing has been done to it', async () => {
+test('a node is healthy while no fault affects it', async () => {
   await clock.advanceBy(7000)
   expect(healthy()).toEqual([0, 1, 2, 3, 4])
   expect(truth.healthyMs(3)).toBe(7000)
   expect(truth.misled()).toBeUndefined()
 })
 
-test('a node that is down or stands still is not healthy, and begins anew', async () => {
+test('a down or suspended node is unhealthy, and its healthy time restarts on recovery', async () => {
   await disturb(() => {
     nodes[1]!.isUp = false
     nodes[2]!.isPaused = true
   })
   expect(healthy()).toEqual([0, 3, 4])
-  // Neither has reason to think others dead.
+  // Neither node has a reason to suspect its peers.
   expect(truth.misled()).toBeUndefined()
   await disturb(() => {
     nodes[1]!.isUp = true
@@ -98,19 +101,16 @@ test('a node that is down or stands still is not healthy, and begins anew', asyn
   expect(truth.healthyMs(0)).toBe(0)
 })
 
-describe('of five', () => {
+describe('among five nodes', () => {
   test.each([
     [500, true],
     [2000, false],
-  ])(
-    'one whose links are %i times slower is healthy as long as answers come in time: %s',
-    async (slower, isGood) => {
-      await disturb(() => theSwitch.disturb(hosts(0), hosts(1, 2, 3, 4), { slower }))
-      expect(healthy().includes(0)).toBe(isGood)
-    },
-  )
+  ])('a node whose links are %i times slower is healthy: %s', async (slower, isGood) => {
+    await disturb(() => theSwitch.disturb(hosts(0), hosts(1, 2, 3, 4), { slower }))
+    expect(healthy().includes(0)).toBe(isGood)
+  })
 
-  test('those that stand still are counted, and are of no help', async () => {
+  test('suspended nodes count towards the total but not as reachable', async () => {
     await disturb(() => theSwitch.partition(hosts(0), hosts(1)))
     await disturb(() => {
       nodes[2]!.isPaused = true
@@ -122,7 +122,7 @@ describe('of five', () => {
     expect(healthy()).toEqual([4])
   })
 
-  test('a node that is cut off from two is healthy, from three it is not', async () => {
+  test('a node is healthy when partitioned from two peers, but not from three', async () => {
     await disturb(() => theSwitch.partition(hosts(0), hosts(1, 2)))
     expect(healthy()).toEqual([0, 1, 2, 3, 4])
     await disturb(() => theSwitch.disturb(hosts(3), hosts(0), { cut: true }))
@@ -130,7 +130,7 @@ describe('of five', () => {
     expect(truth.misled()).toBe('n0')
   })
 
-  test('those that are down are not counted', async () => {
+  test('nodes that are down do not count towards the total', async () => {
     await disturb(() => theSwitch.partition(hosts(0, 1), hosts(2, 3, 4)))
     expect(healthy()).toEqual([2, 3, 4])
     await disturb(() => {
@@ -140,7 +140,7 @@ describe('of five', () => {
     expect(healthy()).toEqual([0, 1])
   })
 
-  test('a clog is a cut; a third of the packets lost is not, and more is', async () => {
+  test('a clogged link or more than a third of packets lost counts as a partition', async () => {
     const rest = hosts(1, 2, 3, 4)
     await disturb(() => theSwitch.disturb(hosts(0), rest, { loss: 0.3 }))
     expect(healthy()).toContain(0)
@@ -178,7 +178,7 @@ describe('where every link loses 30 %', () => {
     }
   }
 
-  test('a node is misled once its frames pile up on the links to most others, and for the window after', async () => {
+  test('a node is misled while frames queue up to a majority, and for one window afterwards', async () => {
     await send([1, 2, 3], 50)
     expect(truth.misled()).toBe('n0')
     await disturb(() => theSwitch.heal())
@@ -191,13 +191,13 @@ describe('where every link loses 30 %', () => {
   test.each([
     ['they pile up on the links to a minority', [1, 2], 50],
     ['the links keep up', [1, 2, 3, 4], 2000],
-  ])('none is misled while %s', async (_how, to, gapMs) => {
+  ])('no node is misled while %s', async (_how, to, gapMs) => {
     await send(to, gapMs)
     expect(truth.misled()).toBeUndefined()
   })
 })
 
-test('a node that was cut off is misled until it was healthy for the window, also over a restart', async () => {
+test('a partitioned node stays misled until it has been healthy for a window, even across a restart', async () => {
   await disturb(() => theSwitch.partition(hosts(0), hosts(1, 2, 3, 4)))
   await disturb(() => theSwitch.heal())
   await clock.advanceBy(WINDOW_MS - 2000)
@@ -224,7 +224,7 @@ test('a node that is down misleads nobody once its last frames have arrived, and
   expect(truth.misled()).toBe('n0')
 })
 
-test('a node that is late is not healthy, and may think the others dead', async () => {
+test('a node on a busy machine is unhealthy and misled', async () => {
   bed(3)
   await disturb(() => Object.assign(nodes[1] as Standing, { isBusy: true }))
   expect(healthy()).toEqual([0, 2])

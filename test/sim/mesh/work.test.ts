@@ -1,4 +1,4 @@
-/** A run that did too little to say anything fails, and says what there was too little of. */
+/** Tests that a simulation with too little activity to be meaningful fails and reports what was missing. */
 
 import { beforeEach, describe, expect, test } from 'vitest'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
@@ -28,36 +28,36 @@ beforeEach(() => {
   history.count('attempts', 100)
 })
 
-describe('a run', () => {
-  test('that did enough passes', () => {
+describe('a simulation', () => {
+  test('with enough activity passes', () => {
     expect(tooLittleWork(PLAN, history, 1)).toBeUndefined()
   })
 
-  test('whose users were hardly answered fails', () => {
+  test('with too few acknowledged calls fails', () => {
     history.counters['acknowledged calls'] = 19
     expect(tooLittleWork(PLAN, history, 1)).toBe('19 acknowledged calls in 1 minutes')
     expect(tooLittleWork(PLAN, history, 0.5)).toBeUndefined()
   })
 
-  test('in which hardly anything was carried out fails', () => {
+  test('with too few attempts fails', () => {
     history.counters.attempts = 19
     expect(tooLittleWork(PLAN, history, 1)).toBe('19 attempts in 1 minutes')
   })
 
-  test('whose faults did not strike fails, but for those that came after its end', () => {
+  test('fails if a fault planned before its end was not injected', () => {
     history.strikes.pop()
     expect(tooLittleWork(PLAN, history, 1)).toBe('1 of 2 strikes were carried out')
     expect(tooLittleWork(PLAN, history, 0.9)).toBeUndefined()
   })
 
-  test('in which a node never started fails, but for those in reserve', () => {
+  test('fails if a non-reserve node never started', () => {
     history.starts.pop()
     expect(tooLittleWork(PLAN, history, 1)).toBe('2 of 3 nodes started')
     const nodes = PLAN.nodes.map((node, i) => (i === 2 ? { ...node, isReserve: true } : node))
     expect(tooLittleWork({ ...PLAN, nodes }, history, 1)).toBeUndefined()
   })
 
-  test('without tasks needs no calls; with calls that are written down one has to be answered', () => {
+  test('needs no calls without tasks, and one acknowledgement with scripted calls', () => {
     history.counters['acknowledged calls'] = 0
     expect(tooLittleWork({ ...PLAN, tasks: undefined }, history, 1)).toBeUndefined()
     const call = { atMs: 1, client: 0, method: 'cancel' as const, tasks: [{ id: 'a' }] }
@@ -68,7 +68,7 @@ describe('a run', () => {
   })
 })
 
-test('is judged at the end of a whole run', async () => {
+test('runPlan reports too little activity', async () => {
   const plan = planMesh({ seed: 1, mix: 'task-calm', minutes: 1, nodes: 1 })
   const slow = { ...plan, tasks: { ...(plan.tasks as NonNullable<MeshPlan['tasks']>), gapMs: 30_000 } }
   const { faults } = await runPlan(slow, { seed: 1, minutes: 1 })

@@ -1,4 +1,4 @@
-/** Whole runs of a mesh: they replay, they pass in every mix, and they fail where nothing can be promised. */
+/** Tests that complete mesh simulations are deterministic, pass in every mix, and fail outside the guarantees. */
 
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -19,14 +19,14 @@ function simulate(...args: string[]): Promise<{ code: number; output: string }> 
   })
 }
 
-/** A calm mesh of so many nodes, with what else is wanted. */
+/** Simulates a fault-free mesh of the given size, with `changes` applied to its plan. */
 function scenario(nodes: number, changes: Partial<MeshPlan>, seed = 1): Promise<SeedResult> {
   const calm = planMesh({ seed: 1, mix: 'calm', minutes: 2, nodes })
   return runPlan({ ...calm, profile: 'lan', ...changes }, { seed, minutes: 2 })
 }
 
 describe('a seed', () => {
-  test('gives the same run twice, and another one gives another', async () => {
+  test('is deterministic and differs from other seeds', async () => {
     const run = { minutes: 1, mix: 'all', nodes: 6 }
     const first = await runMesh({ ...run, seed: 11 })
     const other = await runMesh({ ...run, seed: 12 })
@@ -35,7 +35,7 @@ describe('a seed', () => {
     expect(first.events).toBeGreaterThan(1000)
   })
 
-  test('gives the same run in another process, and says how to see it again', async () => {
+  test('gives the same trace hash in another process', async () => {
     const run = ['--seed', '11', '--nodes', '5', '--minutes', '1', '--mix', 'crash']
     const { code, output } = await simulate(...run)
     const { hash } = await runMesh({ seed: 11, nodes: 5, minutes: 1, mix: 'crash' })
@@ -48,7 +48,7 @@ describe('a seed', () => {
     ['--nodes', '2'],
     ['--mesh', '--mix', 'disk'],
     ['--mix', 'loss'],
-  ])('is refused with %s %s', async (...args) => {
+  ])('is rejected with %s %s', async (...args) => {
     expect(await simulate(...args)).toEqual({ code: 2, output: '' })
   })
 })
@@ -56,12 +56,12 @@ describe('a seed', () => {
 test.each(Object.keys(MEMBERSHIP_MIXES))('a seed of the mix %s passes', async mix => {
   const { faults, counters } = await runMesh({ seed: 3, mix, minutes: 1, nodes: 5 })
   expect(faults).toEqual([])
-  // Too many that found with each other may have stopped all.
+  // If too many nodes bootstrap together, all of them may stop before any view exists.
   expect((counters.views ?? 0) + (counters['refused TOO_MANY_FRESH'] ?? 0)).toBeGreaterThan(0)
 })
 
 describe('with tasks', () => {
-  // Nodes that join make more of it.
+  // Joining nodes can enlarge the single-node mesh.
   test.each(Object.keys(TASK_MIXES))('one node passes a seed of the mix %s', async mix => {
     const { faults, counters } = await runMesh({ seed: 4, mix, minutes: 1, nodes: 1 })
     expect(faults).toEqual([])
@@ -70,15 +70,15 @@ describe('with tasks', () => {
     expect(counters['calls never answered']).toBeUndefined()
   })
 
-  test('a seed gives the same run twice, also where calls fail and workers are lost', async () => {
+  test('a seed is deterministic even with failed calls and lost workers', async () => {
     const run = { seed: 7, mix: 'task-crash', minutes: 1, nodes: 1 }
     const first = await runMesh(run)
     expect(first.counters['fault worker-loss']).toBeGreaterThan(0)
     expect(await runMesh(run)).toEqual(first)
   })
 
-  /** Engines without each other's tasks: only the node that was called has the task. */
-  test('the report of a failing seed tells the story of the task', async () => {
+  /** The task is not replicated. Only the node that received the call has it. */
+  test("the report of a failing seed includes the task's event log", async () => {
     const plan = planMesh({ seed: 2, mix: 'task-calm', minutes: 1, nodes: 1 })
     const wiped = { fault: 'wipe', atMs: 30_000, lastsMs: 2000, nodes: [0] }
     const { faults } = await runPlan({ ...plan, strikes: [wiped], faults: ['wipe'] }, { seed: 2, minutes: 1 })
@@ -92,7 +92,7 @@ describe('with tasks', () => {
   })
 })
 
-test('ten of fifteen that die at once are away for the others, and stay so', async () => {
+test('survivors detect the simultaneous crash of ten of fifteen nodes', async () => {
   const { faults, counters } = await scenario(15, { leftDead: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9] })
   expect(faults).toEqual([])
   expect(counters.alarms).toBeGreaterThanOrEqual(50)
@@ -103,7 +103,7 @@ test('a mesh whose links lose three of four packets never settles, and the check
   expect(faults.some(fault => fault.startsWith('one-view: '))).toBe(true)
 })
 
-test('a disk that is put back is found out', async () => {
+test('a disk rollback is detected', async () => {
   const strike = { fault: 'rollback', atMs: 10_000, lastsMs: 8000, nodes: [2], amount: 1 }
   const { faults, counters } = await scenario(4, { strikes: [strike], faults: ['rollback'] })
   expect(faults).toEqual([])
@@ -111,10 +111,10 @@ test('a disk that is put back is found out', async () => {
 })
 
 /**
- * A known limit: of four new stores that expect three, each of two pairs is a majority of three, and as long
- * as neither hears of the other nothing shows them that they are too many. The checker must find it.
+ * A known limitation: if four new members expect three, each pair is a majority of three. While the pairs are
+ * partitioned, neither can detect the surplus. The checker must report this.
  */
-test('four that expect three found two meshes if they are cut into pairs from the first moment on', async () => {
+test('four nodes that expect three bootstrap two meshes if partitioned into pairs from the start', async () => {
   const crowd = planMesh({ seed: 1, mix: 'crowd', minutes: 2, nodes: 4 })
   const cut = { fault: 'halves', atMs: 0, lastsMs: 60_000, nodes: [0, 1], others: [2, 3] }
   const plan = { ...crowd, profile: 'lan' as const, faults: ['halves'], strikes: [cut] }

@@ -1,7 +1,7 @@
 /**
- * `node test/sim/viewer/browser.ts`: the page of a failing run in a real browser, as an engineer uses it: it opens at the
- * violation, shows the story of its task, and can be zoomed, searched and walked through; and a page of 20 nodes with
- * 100,000 events, which answers as fast. Needs Chromium (`apt-get install chromium`).
+ * Tests the simulation viewer in a real browser. It must open at the violation, show the task's events, and support
+ * zoom, search and navigation. It must stay responsive with 20 nodes and 100,000 events. Run with `node
+ * test/sim/viewer/browser.ts`. Needs Chromium (`apt-get install chromium`).
  */
 
 import assert from 'node:assert/strict'
@@ -65,7 +65,7 @@ async function failingRun(page: Chromium): Promise<void> {
   await page.mouse('mouseWheel', 500, 400, { deltaX: 0, deltaY: -600 })
   await page.until(`${span} < ${whole} * 0.6`)
   looks++
-  // Walk to an event of the story: all of it is told.
+  // Navigate to one of the task's events and check its details.
   await page.press('v')
   await page.press('n')
   await holds(page, `document.querySelectorAll('#details dt').length > 3`)
@@ -127,7 +127,7 @@ function largeRecording(): Recording {
   }
 }
 
-// --- what is asked of the page
+// --- Page queries
 
 /** How many colours a canvas shows. */
 function inked(id: string): string {
@@ -151,7 +151,7 @@ async function holds(page: Chromium, condition: string): Promise<void> {
   looks++
 }
 
-/** The address follows a moment later. */
+/** Reads the visible time span from the URL, which updates after a short delay. */
 async function spanOf(page: Chromium): Promise<number> {
   await page.evaluate('new Promise(resolve => setTimeout(resolve, 500))')
   return Number(await page.evaluate(span))

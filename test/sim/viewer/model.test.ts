@@ -1,4 +1,4 @@
-/** The page's model: time, rows, what is drawn on which pixel, what a search finds, and in what order it is told. */
+/** Tests the simulation viewer's model: time spans, rows, drawing, search and event order. */
 
 import { describe, expect, test } from 'vitest'
 import { padded, panned, within, zoomed } from '../../../dashboard/span.ts'
@@ -18,7 +18,7 @@ function recordingOf(items: Item[], ranges = 4): Recording {
   return { lanes, items, from: 0, to: 1000, wallOffset: 0, ranges }
 }
 
-/** Attempts of any length, drawn. */
+/** Generates attempts with random durations. */
 function attempts(count: number, seed = 'attempts'): Item[] {
   const random = new SeededRandom(seed)
   const items = Array.from({ length: count }, (_, n): Item => {
@@ -36,12 +36,12 @@ function attempts(count: number, seed = 'attempts'): Item[] {
 }
 
 describe('a span', () => {
-  test('is zoomed around an instant, which stays where it is on the screen', () => {
+  test('keeps the zoom anchor at the same screen position', () => {
     const closer = zoomed({ from: 2000, to: 4000 }, bounds, 2500, 0.5)
     expect(closer).toEqual({ from: 2250, to: 3250 })
   })
 
-  test('never leaves the run, however it is zoomed and moved', () => {
+  test("stays within the simulation's bounds when zoomed and panned", () => {
     const random = new SeededRandom('spans')
     let span = bounds
     for (let n = 0; n < 2000; n++) {
@@ -57,11 +57,11 @@ describe('a span', () => {
     expect(within({ from: -5000, to: 90_000 }, bounds)).toEqual(bounds)
   })
 
-  test('around one instant has a length all the same', () => {
+  test('of zero length is padded', () => {
     expect(padded({ from: 5000, to: 5000 }, bounds, 0.3, 4000)).toEqual({ from: 3000, to: 7000 })
   })
 
-  test('has ticks at round instants, each with a label of its own', () => {
+  test('has ticks at round times with distinct labels', () => {
     for (const [from, to] of [
       [353_193, 601_522],
       [61_250, 61_250.9],
@@ -77,7 +77,7 @@ describe('a span', () => {
 })
 
 describe('a row', () => {
-  test('has no two items on one track at one time, and no more tracks than overlap', () => {
+  test('packs items onto the fewest tracks without overlap', () => {
     const items = attempts(400)
     const [row] = rowsOf(recordingOf(items)) as [RowItems]
     const busy = new Map<number, number>()
@@ -93,7 +93,7 @@ describe('a row', () => {
     expect(row.trackCount).toBe(Math.max(...overlapping))
   })
 
-  test('finds all that reaches into a span, as a look at each does', () => {
+  test('finds every item in a span that a linear scan finds', () => {
     const items = attempts(300)
     const [row] = rowsOf(recordingOf(items)) as [RowItems]
     const random = new SeededRandom('looks')
@@ -109,7 +109,7 @@ describe('a row', () => {
     }
   })
 
-  test('of ranges has a strip for each', () => {
+  test('of ranges has one track per range', () => {
     const acts = [0, 3].map(
       (range): Item => ({ kind: 'acts', lane: 2, from: range, to: 50, range, text: '' }),
     )
@@ -135,14 +135,14 @@ describe('the drawing', () => {
     expect(marks.filter(({ item }) => item === 70_000)).toHaveLength(1)
   })
 
-  test('is what was searched for, where it shares its pixel', () => {
+  test('prefers search matches when items share a pixel', () => {
     const items = attempts(5000).map(each => ({ ...each, to: each.from }))
     const [row] = rowsOf(recordingOf(items)) as [RowItems]
     const marks = marksOf(row, items, { from: 0, to: 1000 }, 300, item => (item === 2345 ? 2 : 0))
     expect(marks.some(({ item }) => item === 2345)).toBe(true)
   })
 
-  test('from near is each item, as long as it is', () => {
+  test('shows each item at its true length when zoomed in', () => {
     const items: Item[] = [
       { kind: 'completed', lane: 2, from: 100, to: 200, text: 'a' },
       { kind: 'failed', lane: 2, from: 150, to: 160, text: 'b' },
@@ -155,7 +155,7 @@ describe('the drawing', () => {
     ])
   })
 
-  test('in columns says how many began, of each tone', () => {
+  test('counts started items per column and severity', () => {
     const items = attempts(3000)
     const [row] = rowsOf(recordingOf(items)) as [RowItems]
     const span = { from: 200, to: 700 }
@@ -184,13 +184,13 @@ describe('a search', () => {
     ...ranksOf(termsOf(query, recording), recording, withAround),
   ]
 
-  test('for a task tells its whole story, with who acted for it and what follows from it', () => {
+  test('for a task includes its events, owners and follow-ups', () => {
     expect(found('task:task-1')).toEqual([0, 0, 0, 2, 2, 0, 0, 0])
     // Much later events are left out.
     expect(found('task-1', true)).toEqual([1, 1, 0, 2, 2, 1, 0, 0])
   })
 
-  test('for a range, a lane, a kind or a word finds those, and all of several have to hold', () => {
+  test('matches by range, lane, kind or word, and combines terms with AND', () => {
     expect(found('range:2')).toEqual([0, 0, 2, 0, 0, 2, 2, 0])
     expect(found('n0')).toEqual([2, 2, 0, 2, 2, 0, 0, 0])
     expect(found('kind:completed n1')).toEqual([0, 0, 0, 0, 0, 2, 2, 0])
@@ -199,13 +199,13 @@ describe('a search', () => {
     expect(found('nothing-of-that-name')).toEqual(items.map(() => 0))
   })
 
-  test('knows who follows from whom, in any life', () => {
+  test('relates follow-ups to their parent in any generation', () => {
     expect(isKin('task-1', 'task-1~2@5/0')).toBe(true)
     expect(isKin('task-1@5/0', 'task-1')).toBe(true)
     expect(isKin('task-1', 'task-11')).toBe(false)
   })
 
-  test('is told in the order of time, with ends', () => {
+  test('lists start and end events chronologically', () => {
     const ranks = ranksOf(termsOf('task:task-1', recording), recording, false)
     const entries = foundOf(entriesOf(recording), ranks)
     expect(entries.map(entry => `${entry.at} ${entryText(entry, items[entry.item] as Item)}`)).toEqual([
@@ -217,13 +217,13 @@ describe('a search', () => {
     expect(entriesIn(entries, { from: 120, to: 200 })).toEqual([1, 3])
   })
 
-  test('has short names for long ids in its list', () => {
+  test('abbreviates long ids', () => {
     expect(shortIds('m.656815c74dba2336c7@1735689641834 attempt 1')).toBe('m.6568..36c7@..41834 attempt 1')
     expect(shortIds('task-3')).toBe('task-3')
   })
 })
 
-test('lanes stand one below the other, dense ones lower, and a height tells its row', () => {
+test('lanes are stacked, dense lanes are shorter, and a y position maps to its row', () => {
   const items: Item[] = [...attempts(50), { kind: 'up', lane: 3, from: 0, to: 9, text: '' }]
   const recording = recordingOf(items)
   const rows = rowsOf(recording)

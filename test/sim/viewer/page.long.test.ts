@@ -1,4 +1,4 @@
-/** The page of a run: that recording changes nothing, that all is in it, and that it is one file that needs no other. */
+/** Tests that recording does not affect a simulation, and that the viewer page is complete and self-contained. */
 
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -23,7 +23,7 @@ function partsOf(html: string): { data: PageData; script: string } {
   return { data: JSON.parse(data) as PageData, script }
 }
 
-test('a node that is recorded runs as one that is not', async () => {
+test('recording does not change a single-node simulation', async () => {
   const run = { seed: 5, minutes: 0.5, mix: 'all' }
   const { recording, ...recorded } = await runSeed({ ...run, recorded: true })
   const plain = await runSeed(run)
@@ -33,7 +33,7 @@ test('a node that is recorded runs as one that is not', async () => {
   expect(countOf(recording as Recording, 'runs')).toBe(plain.counters.attempts)
 })
 
-test('a mesh that is recorded runs as one that is not, and all that happened is there', async () => {
+test('recording does not change a mesh simulation and captures all its events', async () => {
   const run = { seed: 3, minutes: 0.5, mix: 'task-crash', nodes: 3 }
   const { recording, ...recorded } = await runMesh({ ...run, recorded: true })
   const plain = await runMesh(run)
@@ -41,7 +41,7 @@ test('a mesh that is recorded runs as one that is not, and all that happened is 
   const { lanes, items, from, to } = recording as Recording
   expect(lanes.map(({ name }) => name)).toEqual(['mesh', 'users', 'n0', 'n1', 'n2'])
   expect(countOf(recording as Recording, 'runs')).toBe(plain.counters.attempts)
-  // They are counted before all stop, which changes views as well.
+  // The counter is read before shutdown, which changes the views again.
   const views = items.filter(({ kind }) => kind === 'view')
   expect(views.length).toBeGreaterThanOrEqual(plain.counters.views as number)
   const kinds = new Set(items.map(({ kind }) => kind))
@@ -55,7 +55,7 @@ test('a mesh that is recorded runs as one that is not, and all that happened is 
   }
 })
 
-test('a page is one file, asks for nothing, and is not ended by what users call their tasks', () => {
+test('the viewer page is self-contained and escapes task names', () => {
   const task = 'a</script><script>alert(1)</script><!-- b'
   const recording: Recording = {
     lanes: [{ name: 'n0', title: 'node 0' }],
@@ -75,7 +75,7 @@ test('a page is one file, asks for nothing, and is not ended by what users call 
   expect(unpacked(data.recording).items[0]?.task).toBe(task)
   expect(data.facts).toEqual([['hash', '$& $1']])
   expect(data.violations[0]?.task).toBe(task)
-  // In a block and strict, as in a module, no name may be there twice.
+  // A strict-mode block rejects duplicate declarations, as a module does.
   expect(() => new Script(`'use strict'; {${script}}`)).not.toThrow()
   expect(script).not.toMatch(/^\s*(?:import|export)\s/m)
   expect(script.length).toBeGreaterThan(10_000)

@@ -1,4 +1,4 @@
-/** The data of a run for the page: packing, the owners of ranges, and the subjects of a checker's fault. */
+/** Tests the viewer's recording: packing, range ownership, and the parsing of violation messages. */
 
 import { describe, expect, test } from 'vitest'
 import { ownershipItems } from '../../../sim/viewer/ownership.ts'
@@ -12,7 +12,7 @@ function recordingOf(items: Item[]): Recording {
   return { lanes, items, from: 50_000, to: 90_000, wallOffset: 5, ranges: 16 }
 }
 
-test('unpacks what it packed', () => {
+test('a recording round-trips through packing', () => {
   const items: Item[] = [
     { kind: 'fault', lane: 0, from: 1.5, to: 2.25, text: 'crash', others: [2, 3] },
     { kind: 'call', lane: 1, from: 2, to: Number.POSITIVE_INFINITY, text: 'a', task: 'x', range: 0 },
@@ -21,24 +21,24 @@ test('unpacks what it packed', () => {
   ]
   const recording = recordingOf(items)
   const again = unpacked(JSON.parse(JSON.stringify(packed(recording))))
-  // Undefined or not there: the page does not tell them apart.
+  // The viewer treats undefined and missing properties alike.
   expect(JSON.parse(JSON.stringify(again))).toEqual(JSON.parse(JSON.stringify(recording)))
   expect(again.items[1]?.to).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('items stand in the order of their beginnings, and what lies after the run is left out', () => {
+test('items are sorted by start time, and items after the end are dropped', () => {
   const item = (from: number, text: string): Item => ({ kind: 'note', lane: 0, from, text })
   const ordered = inOrder([item(5, 'b'), item(2, 'a'), item(5, 'c'), item(99, 'tomorrow')], 0, 10)
   expect(ordered.map(({ text }) => text)).toEqual(['a', 'b', 'c'])
 })
 
-describe('the owner of a range', () => {
+describe('range ownership', () => {
   const places = { node: (node: number) => node + 2, all: 0, stopsAt: 1000 }
   const step = (at: number, node: number, acts: boolean, range = 0) => ({ at, node, range, acts })
   const told = (items: Item[], kind: string) =>
     items.filter(each => each.kind === kind).map(({ from, to, lane, text }) => [from, to, lane, text])
 
-  test('is told as spans, and one after another as a take-over, with the time between', () => {
+  test('is shown as spans, with takeovers and unowned gaps', () => {
     const items = ownershipItems([step(10, 0, true), step(50, 1, true)], [{ at: 40, node: 0 }], places)
     expect(told(items, 'acts')).toEqual([
       [10, 40, 2, 'n0 acts for range 0'],
@@ -50,7 +50,7 @@ describe('the owner of a range', () => {
     ])
   })
 
-  test('of two at once is told as well, but not that nobody does after all have stopped', () => {
+  test('shows two simultaneous owners, but no gap after shutdown', () => {
     const items = ownershipItems(
       [step(10, 0, true), step(20, 1, true), step(30, 0, false), step(2000, 1, false)],
       [],
@@ -61,13 +61,13 @@ describe('the owner of a range', () => {
     expect(items.find(({ kind }) => kind === 'takeover')?.text).toContain('which acts still')
   })
 
-  test('is no take-over when it goes on by itself', () => {
+  test('shows no takeover if the same node resumes', () => {
     const items = ownershipItems([step(1, 0, true), step(2, 0, false), step(3, 0, true)], [], places)
     expect(told(items, 'takeover')).toEqual([])
   })
 })
 
-describe('the words of a checker', () => {
+describe('parsing a violation message', () => {
   const items: Item[] = ['task-1', 'task-11', 'task-1@5/0', 'a </script> b'].map((task, n) => ({
     kind: 'send',
     lane: 2,
@@ -77,7 +77,7 @@ describe('the words of a checker', () => {
   }))
   const read = (fault: string) => violationsOf([fault], recordingOf(items))[0]
 
-  test('say the task, its range, the nodes and when', () => {
+  test('extracts the task, range, nodes and times', () => {
     expect(
       read(
         'duplicates: task-11@5 started on n10 at 61.250 s; the attempt of 60.125 s on n0 is completed\n      62.000 s more',
@@ -94,14 +94,14 @@ describe('the words of a checker', () => {
     })
   })
 
-  test('name the longest id that stands there, with anything in it', () => {
+  test('picks the longest matching task id, including special characters', () => {
     expect(read('durability: task-1@5/0 was made at 60.000 s')?.task).toBe('task-1@5/0')
     expect(read('durability: task-1 was lost')?.task).toBe('task-1')
     expect(read('durability: task-12 was lost')?.task).toBeUndefined()
     expect(read('durability: a </script> b was lost')?.task).toBe('a </script> b')
   })
 
-  test('may be of a range or of nodes only, of the node itself, or of nothing', () => {
+  test('handles messages about only a range, nodes or nothing', () => {
     const range = read('convergence: in the end range 3: n0 n1 act for it')
     expect([range?.ranges, range?.lanes]).toEqual([[3], [2, 3]])
     expect(read('false-alarm: node 1 held node 0 for away at 70.000 s')?.lanes).toEqual([3, 2])
@@ -115,7 +115,7 @@ describe('the words of a checker', () => {
     expect([nothing?.task, nothing?.from]).toEqual([undefined, 90_000])
   })
 
-  test('of a duration are no instant, and without any it is when the task was last heard of', () => {
+  test("ignores durations and falls back to the time of the task's last event", () => {
     expect(read('false-alarm: at 70.000 s, which had been healthy for 55.000 s')?.from).toBe(70_000)
     expect(read('requests: task-11 was never answered')?.from).toBe(60_001)
   })

@@ -25,7 +25,7 @@ const MESSAGES: readonly DatabaseMessage[] = [
   },
 ]
 
-test('a message is read as it was written, in frames that share no memory with it', () => {
+test('messages round-trip, and decoded frames do not alias the input buffer', () => {
   for (const message of MESSAGES) {
     const bytes = encodeMessage(message)
     const read = decodeMessage(bytes)
@@ -34,7 +34,7 @@ test('a message is read as it was written, in frames that share no memory with i
   }
 })
 
-test('damaged messages are read as something or nothing, and never throw', () => {
+test('decoding a corrupt message never throws', () => {
   const random = new SeededRandom(7)
   for (let run = 0; run < 20_000; run++) {
     const whole = encodeMessage(MESSAGES[run % 4] as DatabaseMessage)
@@ -45,7 +45,7 @@ test('damaged messages are read as something or nothing, and never throw', () =>
   }
 })
 
-test('a node has the same id whichever way it is reached', async () => {
+test('the database and libp2p transports derive the same node id', async () => {
   const key = Uint8Array.from({ length: 32 }, (_, at) => at * 7)
   expect(nodeIdOf(key)).toBe((await libp2pNode({ key })).self)
 })

@@ -1,4 +1,4 @@
-/** What the conformance suite, over real databases, does not come to. */
+/** Covers cases that the conformance suite does not reach with real databases. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
@@ -7,7 +7,7 @@ import { DatabaseNetwork } from '../../../../src/adapters/network/database/netwo
 import { SystemRandom } from '../../../../src/adapters/system/system-random.ts'
 import type { NetworkEvents } from '../../../../src/ports/network.ts'
 
-/** Boxes in memory. A message is there after a while. */
+/** In-memory mailboxes that deliver messages after a delay. */
 class Tables {
   readonly #boxes = new Map<string, { address: string; messages: Message[]; wake: () => void }>()
 
@@ -41,7 +41,7 @@ class Tables {
   }
 }
 
-test('the last words of a node that stops come, also while an earlier message is being sent', async () => {
+test('stop() flushes the last message even while an earlier send is in flight', async () => {
   const tables = new Tables()
   const heard: string[] = []
   const events = (frame: NetworkEvents['frame'], connected = (): void => undefined): NetworkEvents => ({

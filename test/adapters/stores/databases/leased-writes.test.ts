@@ -20,13 +20,13 @@ interface State {
   readonly isSynced: boolean
 }
 
-/** Keeps all its states, loses answers, and goes back to an earlier state. */
+/** A fake server that can lose responses and roll back to any earlier state. */
 class ForgetfulServer {
   readonly states: State[] = [{ epoch: 1, mark: 'of another holder 7', values: new Map(), isSynced: true }]
-  /** What happens to the next calls: the answer is lost, and what they do happens or not. */
+  /** For each upcoming call whose response is lost, whether the call takes effect. */
   lost: Array<'done' | 'not done'> = []
   told: string[] = []
-  /** What the node does each time its lease was renewed. */
+  /** The node's callback for a lease renewal. */
   renewed = async (): Promise<void> => undefined
 
   get now(): State {
@@ -37,7 +37,7 @@ class ForgetfulServer {
     this.states.splice(Math.max(1, this.states.length - count))
   }
 
-  /** What is not synced is gone. */
+  /** Discards unsynced writes. */
   crash(): void {
     this.states.splice(this.states.findLastIndex(({ isSynced }) => isSynced) + 1)
   }
@@ -84,7 +84,7 @@ class ForgetfulServer {
 
 const putOf = (key: string, value: number, bytes = 1): Put => ({ key, value, bytes, sync: value % 3 === 0 })
 
-test('what was written is there at every later read and write, whatever the server forgets', async () => {
+test('acknowledged writes survive server rollbacks and lost responses', async () => {
   const anyStep = fc.record({
     key: fc.constantFrom('a', 'b', 'c'),
     back: fc.integer({ min: -4, max: 6 }),
@@ -96,7 +96,7 @@ test('what was written is there at every later read and write, whatever the serv
       const server = new ForgetfulServer()
       const writes = server.open()
       const model = new Map<string, number>()
-      /** As a node does: after an error that passes the store is opened again, and the same is done once more. */
+      /** Reopens the store and retries after a transient error, as a node does. */
       const patiently = async <T>(work: () => Promise<T>): Promise<T> => {
         for (;;) {
           try {
@@ -121,7 +121,7 @@ test('what was written is there at every later read and write, whatever the serv
   )
 })
 
-test('a server that lacks more than is kept takes nothing more, and keeps what it has', async () => {
+test('a rollback beyond the retained writes fails with STORE_ROLLED_BACK and changes no data', async () => {
   const server = new ForgetfulServer()
   const writes = server.open()
   const write = (value: number) => writes.inTurn(() => writes.change(putOf('a', value, 5_000_000)))
@@ -138,7 +138,7 @@ test('a server that lacks more than is kept takes nothing more, and keeps what i
   expect(server.now.values).toEqual(values)
 })
 
-test('a write that was refused does not come late', async () => {
+test('a failed write is not applied later', async () => {
   const server = new ForgetfulServer()
   const writes = server.open()
   await writes.inTurn(() => writes.change(putOf('a', 1)))
@@ -148,7 +148,7 @@ test('a write that was refused does not come late', async () => {
   expect((await writes.read(async () => server.now)).values.get('a')).toBe(1)
 })
 
-test('what is not synced is kept until it is, however much it is', async () => {
+test('unsynced writes are retained until synced, regardless of size', async () => {
   const server = new ForgetfulServer()
   const writes = server.open()
   for (let value = 1; value < 60; value++) {
@@ -158,7 +158,7 @@ test('what is not synced is kept until it is, however much it is', async () => {
   }
 })
 
-test('an idle node writes again what is lost, however long the fail-over took', async () => {
+test('an idle node replays lost writes, however long the failover took', async () => {
   const server = new ForgetfulServer()
   let now = 0
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
@@ -172,7 +172,7 @@ test('an idle node writes again what is lost, however long the fail-over took', 
   clock.mockRestore()
 })
 
-test('a renewal that a release has overtaken does not take the slot again', async () => {
+test('a renewal that races with a release does not reacquire the slot', async () => {
   const [asked, renewal] = [Promise.withResolvers<void>(), Promise.withResolvers<undefined>()]
   const slots = {
     renew: () => {

@@ -1,4 +1,7 @@
-/** Stores in a database without scripts whose answers are lost, whose calls come late or twice, and whose holders are replaced at any moment. */
+/**
+ * Fault injection for databases without server-side scripts: lost responses, late or duplicate calls, and slot
+ * takeovers at any moment.
+ */
 
 import fc from 'fast-check'
 import { afterEach, expect, test, vi } from 'vitest'
@@ -21,14 +24,14 @@ type Content = ReadonlyMap<string, string>
 
 afterEach(() => vi.useRealTimers())
 
-/** Holders follow each other in one slot, each taking it while the one before goes on as if nothing had happened. */
+/** A scenario in which successive holders take over one slot while the previous holder keeps writing. */
 class Story {
   readonly #database: MemoryDatabase
   readonly #change: (driver: RecordDriver) => RecordDriver
   #chance: number
-  /** Calls that nobody waits for any more, and holders that stand still. */
+  /** Delayed calls that have timed out, and callbacks that resume suspended holders. */
   readonly #late: Array<() => void> = []
-  /** What the store may be: as the last answer said, or with a write that had none. */
+  /** The valid store contents: the last confirmed state, or the result of an unacknowledged write. */
   #possible: Content[] = [new Map()]
   readonly #seen: Content[] = []
   /** The last holder that has begun to open, and the last one that has opened. */
@@ -81,7 +84,7 @@ class Story {
     }
   }
 
-  /** Until it has lost its slot. */
+  /** Reads and writes until the holder loses its slot. */
   async #live(store: DatabaseStore, holder: number): Promise<void> {
     for (let round = 0; ; round++) {
       try {
@@ -142,7 +145,7 @@ class Story {
     return async (_call, carryOut) => {
       await this.#turns(this.#below(3))
       const fate = this.#isCalm ? -1 : this.#below(150)
-      // An earlier call arrives; this one comes late, loses its answer, comes twice, is lost, or stands still.
+      // Deliver a delayed call, or inject a fault: late arrival, lost response, duplicate, lost request or stall.
       if (fate >= 0 && fate < 15) this.#late.splice(this.#below(this.#late.length), 1)[0]?.()
       if (fate === 20 || fate === 21) this.#late.push(carryOut)
       if (fate === 22 || fate === 23) carryOut()
@@ -164,14 +167,14 @@ class Story {
   }
 }
 
-test('each batch is there whole or not at all, none that was answered is lost, and no earlier holder changes anything', async () => {
+test('batches are atomic, acknowledged batches are durable, and previous holders are fenced', async () => {
   await fc.assert(
     fc.asyncProperty(fc.noBias(fc.nat()), seed => new Story(seed).play()),
     { numRuns: 60, endOnFailure: true },
   )
 })
 
-test('the same stories notice a driver whose parts do not wait for the head', async () => {
+test('the scenarios detect a driver that applies entries without fencing', async () => {
   const unfenced = (driver: RecordDriver): RecordDriver => ({
     ...driver,
     swap: async (name, before, next, parts = []) => {
@@ -196,7 +199,7 @@ async function slotsWith(line?: Line) {
   return { holder, other, takes: async () => (await other.take(1, taker('other'))) !== undefined }
 }
 
-test('a lease is over for a process that has seen it unrenewed for its whole length', async () => {
+test('a lease expires once an observer has seen no renewal for a full lease period', async () => {
   const { holder, other, takes } = await slotsWith()
   vi.advanceTimersByTime(10 * LEASE_MS)
   expect(await takes()).toBe(false)
@@ -211,7 +214,7 @@ test('a lease is over for a process that has seen it unrenewed for its whole len
   expect(await holder.renew(1, 'holder', false)).toBeUndefined()
 })
 
-test('each holder has a lease to come back after the database was away', async () => {
+test('holders get a full lease period to reconnect after a database outage', async () => {
   let isAway = false
   const { takes } = await slotsWith(async (_call, carryOut) =>
     isAway ? Promise.reject(noAnswer()) : carryOut(),
@@ -226,7 +229,7 @@ test('each holder has a lease to come back after the database was away', async (
   expect(await takes()).toBe(true)
 })
 
-test('a journal blob is one call', async () => {
+test('writing a journal blob takes one database call', async () => {
   const calls: string[] = []
   const driver = new MemoryDatabase(LIMITS).driver(async (call, carryOut) => {
     calls.push(call)
@@ -243,7 +246,7 @@ test('a journal blob is one call', async () => {
   await store.close()
 })
 
-test('reads that find a write missing have it made again once for all', async () => {
+test('concurrent reads that detect a lost write share one replay', async () => {
   let swaps = 0
   const database = new MemoryDatabase(LIMITS)
   const driver = database.driver(async (call, carryOut) => {

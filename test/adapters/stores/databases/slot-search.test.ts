@@ -7,13 +7,13 @@ import type {
   Taker,
 } from '../../../../src/adapters/stores/databases/slots.ts'
 
-/** Slots whose other holders live, and renew their leases. */
+/** Fake slots whose holders are alive and renew their leases. */
 class PlayedSlots {
   readonly name = 'the database'
   readonly tokens = new Map<number, string>()
   readonly engines = new Set<string>()
   readonly asked: string[] = []
-  /** Who takes the next free slot just before this node. */
+  /** Token of a competitor that takes the next free slot first. */
   faster: string | undefined
   #renewed = 0
 
@@ -59,7 +59,7 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-test('a slot that another failover engine was faster to take is asked for again', async () => {
+test('a slot is requested again if another failover engine takes it first', async () => {
   const slots = new PlayedSlots()
   slots.tokens.set(1, 'first').set(2, 'b')
   slots.engines.add('first').add('second')
@@ -76,7 +76,7 @@ test('a slot that another failover engine was faster to take is asked for again'
   await lease.release()
 })
 
-test('places are all taken only when each has a holder that lives', async () => {
+test('the search fails if every slot has a live holder', async () => {
   const slots = new PlayedSlots()
   slots.tokens.set(1, 'a').set(2, 'b')
   const options = { ...LEASE_OPTIONS, slots: 2, asMesh: true }

@@ -1,4 +1,7 @@
-/** The buckets and the fence, over partitions in memory that keep what Cassandra keeps: stamps and tombstones. Their statements fail, and come late. */
+/**
+ * Tests buckets and fencing on in-memory partitions that model Cassandra's timestamps and tombstones. Statements can
+ * fail or arrive late.
+ */
 
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -19,13 +22,13 @@ interface Partition {
 
 class Table {
   readonly partitions = new Map<number, Partition>()
-  /** The most that one read has met. */
+  /** The most tombstones that a single read has scanned. */
   tombstonesMax = 0
   rowsMax = 0
   reads = 0
   rowsWritten = 0
 
-  /** `send` carries a statement out, when it likes. */
+  /** `send` decides when each statement executes. */
   through(send: <T>(statement: () => T) => Promise<T> = async statement => statement()): Partitions {
     const change = (id: number, ops: readonly StoreOp[], stamp: bigint) =>
       send(() => this.#change(id, ops, stamp))
@@ -114,7 +117,7 @@ const changes: fc.Arbitrary<Change> = fc.oneof(
 )
 
 describe('the entries of a slot on Cassandra', () => {
-  test('are an ordered map, however they are cut into buckets, and the same for the next holder', async () => {
+  test('behave as an ordered map across bucket splits and holder changes', async () => {
     const steps = fc.array(fc.tuple(changes, ranges, fc.nat(5)), { maxLength: 30, size: 'max' })
     await fc.assert(
       fc.asyncProperty(steps, async all => {
@@ -140,13 +143,13 @@ describe('the entries of a slot on Cassandra', () => {
     )
   })
 
-  test('keep what was acknowledged, whole, whenever the statements of earlier holders arrive', async () => {
+  test('keep acknowledged writes despite late statements from previous holders', async () => {
     const terms = fc.array(fc.array(changes, { maxLength: 4 }), { minLength: 2, maxLength: 6 })
     const chances = fc.infiniteStream(fc.noBias(fc.nat(99)))
     await fc.assert(
       fc.asyncProperty(terms, chances, async (all, chance) => {
         const table = new Table()
-        /** Statements on their way. Their senders wait for them, or have given up. */
+        /** Statements in flight. Their senders are waiting or have timed out. */
         const late: Array<() => void> = []
         const arrive = (): void => late.splice(chance.next().value % late.length, 1)[0]?.()
         const send = <T>(statement: () => T): Promise<T> =>
@@ -198,7 +201,7 @@ describe('the entries of a slot on Cassandra', () => {
     )
   })
 
-  test('are not read by a holder that was followed', async () => {
+  test('cannot be read by a replaced holder', async () => {
     const table = new Table()
     const first = await begun(table.through(), 1)
     await first.write([put('a', '1')], 'first')
@@ -209,7 +212,7 @@ describe('the entries of a slot on Cassandra', () => {
       expect(await new FencedEntries(table.through()).begin(epoch)).toBeUndefined()
   })
 
-  test('are not written on top of what a server may have lost', async () => {
+  test('reject writes after the server may have lost data', async () => {
     const partitions = { ...new Table().through() }
     const entries = await begun(partitions, 1)
     partitions.losses++
@@ -219,7 +222,7 @@ describe('the entries of a slot on Cassandra', () => {
     expect(await entries.getMany([fromLatin1('a')])).toEqual({ mark: '', found: [undefined] })
   })
 
-  test('of a queue leave no trail: after 100,000 have passed its head is found at once, and few rows are left', async () => {
+  test('leave few tombstones and rows after 100,000 have passed through a queue', async () => {
     const table = new Table()
     const entries = new FencedEntries(table.through())
     await entries.begin('1')
@@ -253,7 +256,7 @@ describe('the entries of a slot on Cassandra', () => {
     }
     expect((await listed(entries, ALL)).length).toBe(51)
     expect(table.tombstonesMax).toBe(0)
-    // 150 blobs live at most, and 256 numbers rest.
+    // At most 150 blobs are live, and 256 bucket numbers await reuse.
     expect(table.partitions.size).toBeLessThan(420)
   })
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { readUrl } from '../../../../../src/adapters/stores/databases/cassandra/url.ts'
 
-test('a URL of Cassandra names members, a keyspace, a user and a quorum', () => {
+test('a Cassandra URL is parsed into hosts, keyspace, credentials and consistency', () => {
   expect(
     readUrl('cassandra://ann:p%2Fw:d@one:9142,[::1],two/Tasks?datacenter=west&consistency=QUORUM'),
   ).toEqual({
@@ -33,7 +33,7 @@ test.each([
   ['cassandra://ann:hidden@one/tasks?sslmode=verify-ca', 'needs sslrootcert'],
   ['cassandra://ann:hidden@one/tasks?sslrootcert=no-such-file', 'cannot read the sslrootcert file'],
   ['cassandra://one/tasks?sslrootcert=BEGIN-hidden-END', 'cannot read the sslrootcert file: ENOENT'],
-])('%s is refused without its password', (url, why) => {
+])('%s is rejected without revealing the password', (url, why) => {
   expect(() => readUrl(url)).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
   expect(() => readUrl(url)).toThrow(why)
   expect(() => readUrl(url)).not.toThrow('hidden')

@@ -28,7 +28,7 @@ test.for([
   ['etcd://ann:hidden@one?cacert=a', 'Start the URL with etcds://'],
   ['etcds://ann:hidden@one?cert=a', 'needs both cert and key'],
   ['etcds://one?key=hidden&cert=a', 'cannot read the key file of etcds://one: ENOENT'],
-] as const)('%s is refused without what it hides', ([url, words]) => {
+] as const)('%s is rejected without revealing secrets', ([url, words]) => {
   const read = (): unknown => addressOf(url).tls()
   expect(read).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
   expect(read).toThrow(words)

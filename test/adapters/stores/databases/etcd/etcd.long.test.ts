@@ -1,4 +1,4 @@
-/** Nodes over a real etcd, as their user sees them. */
+/** End-to-end tests of nodes that store their data in a real etcd. */
 
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -32,7 +32,7 @@ async function nodeOver(store: string, options: object = {}): Promise<Node> {
   return node
 }
 
-/** 'taken', or the code of the refusal. */
+/** Schedules a task and returns 'taken' or the error code. */
 function scheduled(node: Node, id: string, payload?: string): Promise<string> {
   return node.schedule({ id, name: 'work', after: '1h', payload }).then(
     () => 'taken',
@@ -75,7 +75,7 @@ async function addUsers({ first }: EtcdServer): Promise<void> {
   await first.ask('auth/enable')
 }
 
-test('an etcd that is not there is named, without the password', async () => {
+test('the connection error names the etcd hosts but not the password', async () => {
   const hosts = `127.0.0.1:${await freePort()},127.0.0.1:${await freePort()}`
   await expectRefused(
     `etcd://ann:hidden@${hosts}/a`,
@@ -84,7 +84,7 @@ test('an etcd that is not there is named, without the password', async () => {
 })
 
 describe.runIf(hasEtcd)('over etcd', () => {
-  test('a node keeps more than a request takes, and runs it after the next start, below its prefix alone', async () => {
+  test('a batch above the request limit survives a restart and stays within the key prefix', async () => {
     const server = await started()
     const store = server.database()
     const first = await nodeOver(store)
@@ -122,7 +122,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     )
   })
 
-  test('a write that was under way while its lease ran out changes nothing', async () => {
+  test('a write that is in flight when its lease expires has no effect', async () => {
     const server = await started()
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
@@ -143,7 +143,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     expect(values.map(value => value && Buffer.from(value).toString())).toEqual(['second', undefined])
   })
 
-  test('a node goes on without the member that it talks to, dead or silent, and waits while most are gone', async () => {
+  test('a node fails over from a dead or frozen etcd member and waits while quorum is lost', async () => {
     const server = await started({ members: 3 })
     const leader = await server.leader()
     const [second = leader, third = leader] = server.members.filter(member => member !== leader)
@@ -159,7 +159,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     await server.up()
     await expect.poll(() => scheduled(node, 'd')).toBe('taken')
     await node.close()
-    // The first member of its URL is not there.
+    // The first member in the URL is down.
     await third.crash()
     const url = server.database([third, second]).replace(/\d$/, '1')
     await server.leader()
@@ -167,7 +167,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
   })
 
   test.for(['127.0.0.1:0', 'database'])(
-    'nodes that listen at %s are a mesh, and go on for a dead one',
+    'nodes that listen at %s form a mesh and take over from a dead node',
     async listen => {
       const store = (await started()).database()
       const other = new NodeProcess({ store, listen })
@@ -182,7 +182,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     },
   )
 
-  test('a node takes no work near the quota, waits beyond it, and goes on when there is space', async () => {
+  test('a node rejects work near the quota and recovers when space is freed', async () => {
     const quota = 24 * 2 ** 20
     const server = await started({ flags: { 'quota-backend-bytes': quota } })
     const store = server.database()
@@ -212,7 +212,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     expect(await idsIn(await nodeOver(store))).toEqual(['c'])
   })
 
-  test('a user is let in by its password, again after a restart, and only below its prefix', async () => {
+  test("password authentication survives a server restart and is limited to the user's prefix", async () => {
     const server = await started({ flags: { 'bcrypt-cost': 4 } })
     const at = `127.0.0.1:${server.port}`
     const node = await nodeOver(`etcd://ann:hidden%2F1@${at}/ann`)
@@ -230,7 +230,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     )
   })
 
-  test('a client certificate names its user, and what is wrong with TLS is said', async () => {
+  test('a client certificate authenticates the user, and TLS errors are explained', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'carillon-tls-'))
     onTestFinished(() => rmSync(directory, { recursive: true }))
     const file = (name: string): string => join(directory, name)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { encode, Message } from '../../../../../src/adapters/stores/databases/etcd/protobuf.ts'
 
-test('numbers, texts and messages have the bytes of the format', () => {
+test('numbers, strings and nested messages match the protobuf wire format', () => {
   const bytes = encode([
     [1, 300],
     [2, 'é'],
@@ -10,7 +10,7 @@ test('numbers, texts and messages have the bytes of the format', () => {
   expect(bytes.toString('hex')).toBe('08ac02' + '1202c3a9' + '8201020800')
 })
 
-test('what was written is read, and what is missing is zero or empty', () => {
+test('fields round-trip, and missing fields default to zero or empty', () => {
   const long = new Uint8Array(20_000).fill(7)
   const message = new Message(
     encode([
@@ -23,10 +23,10 @@ test('what was written is read, and what is missing is zero or empty', () => {
   expect(message.messages(2).map(each => [...each.bytes(5)])).toEqual([[...long], []])
 })
 
-test('fields of a fixed size are passed over', () => {
+test('fixed-size fields are skipped', () => {
   expect(new Message(Buffer.from('090102030405060708' + '1501020304' + '1805', 'hex')).number(3)).toBe(5)
 })
 
-test.for(['08', '0880', '120261', '0b'])('%s is no message', hex => {
+test.for(['08', '0880', '120261', '0b'])('the malformed message %s is rejected', hex => {
   expect(() => new Message(Buffer.from(hex, 'hex'))).toThrow(RangeError)
 })

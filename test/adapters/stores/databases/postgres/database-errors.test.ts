@@ -4,7 +4,7 @@ import { databaseError } from '../../../../../src/adapters/stores/databases/post
 import { serverError } from '../../../../../src/adapters/stores/databases/redis/server.ts'
 import type { CarillonError } from '../../../../../src/errors.ts'
 
-/** What becomes of it at a start, and in a node that runs. */
+/** Returns how an error is classified at startup and on a running node. */
 function fates(errorOf: (isServing: boolean) => CarillonError): [start: string, later: string] {
   return [false, true].map(isServing => {
     const error = errorOf(isServing)
@@ -16,7 +16,7 @@ const WAITED = ['STORE_UNREACHABLE', 'STORE_UNREACHABLE']
 const FULL = ['STORE_FULL', 'STORE_FULL']
 const SETTING = ['refused', 'STORE_UNREACHABLE']
 
-describe('an error of PostgreSQL, or of what is in front of it', () => {
+describe('classification of PostgreSQL and pooler errors', () => {
   test.each([
     ['XX000', 'Unable to check out process from the pool due to timeout', WAITED],
     ['XX000', 'MaxClientsInSessionMode: max clients reached', WAITED],
@@ -47,7 +47,7 @@ describe('an error of PostgreSQL, or of what is in front of it', () => {
   })
 })
 
-describe('a refusal of Redis, or of what speaks like it', () => {
+describe('classification of errors from Redis and compatible servers', () => {
   const inScript = (text: string): string =>
     `ERR Error running script (call to f_7c59): @user_script:6: @user_script: 6: -${text}`
   test.each([

@@ -17,7 +17,7 @@ describe.runIf(hasPostgres)('PostgresMessages', () => {
 
   const message = (text: string) => ({ to: 'b', bytes: Buffer.from(text) })
 
-  test('go on after the connection that notifies was lost without a word', async () => {
+  test('recovers after the notification connection is silently lost', async () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const near = await Database.of(url)
@@ -63,7 +63,7 @@ describe.runIf(hasPostgres)('PostgresMessages', () => {
     await pooler.stop()
   })
 
-  test('of nodes that are gone are deleted', async () => {
+  test('deletes messages addressed to nodes that no longer exist', async () => {
     const url = server.database()
     const database = await Database.of(url)
     await prepareSchema(database)
