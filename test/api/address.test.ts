@@ -5,7 +5,7 @@ test.each<[string, object]>([
   ['127.0.0.1:7410', { host: '127.0.0.1', port: 7410 }],
   ['[::1]:0', { host: '::1', port: 0 }],
   ['localhost:7410', { host: 'localhost', port: 7410 }],
-])('%s', (text, address) => {
+])('parseAddress accepts %s', (text, address) => {
   expect(parseAddress(text, 'http')).toEqual(address)
 })
 
@@ -15,6 +15,6 @@ test.each<[string, RegExp]>([
   ['7410', /host and port, like/],
   ['127.0.0.1:65536', /host and port, like/],
   ['http://127.0.0.1:7410', /host and port, like/],
-])('%s is refused', (text, message) => {
+])('parseAddress rejects %s', (text, message) => {
   expect(() => parseAddress(text, 'http')).toThrow(message)
 })

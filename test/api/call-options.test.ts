@@ -13,7 +13,7 @@ function refusal(call: () => unknown): string {
   throw new Error('it was accepted')
 }
 
-test('valid options are returned, and undefined is an object without options', () => {
+test('valid options are returned unchanged, and undefined becomes an empty object', () => {
   const { signal } = new AbortController()
   const options = { signal, limit: 5 }
   expect(optionsOf(options, ['signal', 'limit'])).toBe(options)
@@ -21,7 +21,7 @@ test('valid options are returned, and undefined is an object without options', (
   expect(optionsOf<{ signal?: AbortSignal | undefined }>({ signal: undefined }, ['signal'])).toEqual({})
 })
 
-test('a signal of another realm is one', () => {
+test('an AbortSignal from another realm is accepted', () => {
   expect(() => checkSignal({ aborted: false, addEventListener: () => undefined })).not.toThrow()
 })
 
@@ -46,12 +46,12 @@ test.each<[unknown, RegExp]>([
     { payload: 5, priority: 1 },
     /^payload is not a known option: it is a task option, .*\. priority is not a known option: it is a task option/,
   ],
-])('options of a call: %o', (options, message) => {
+])('the call options %o are rejected', (options, message) => {
   expect(refusal(() => optionsOf(options as object, ['signal' as never]))).toMatch(message)
 })
 
-describe('of a handler', () => {
-  test('its concurrency and version', () => {
+describe('handler options', () => {
+  test('accept concurrency and version', () => {
     expect(handlerOptionsOf({ concurrency: 3, version: 2 })).toEqual({ concurrency: 3, version: 2 })
     expect(handlerOptionsOf(undefined)).toEqual({})
   })
@@ -69,14 +69,14 @@ describe('of a handler', () => {
     [{ teamSize: 3 }, /^teamSize is not a known option: write concurrency/],
     [{ attempts: 3 }, /^attempts is not a known option: it is a task option/],
     [{ retry: 3 }, /^retry is not a known option: it is a task option/],
-  ])('%o', (options, message) => {
+  ])('reject %o', (options, message) => {
     expect(refusal(() => handlerOptionsOf(options as object))).toMatch(message)
   })
 })
 
-describe('of close()', () => {
+describe('close() options', () => {
   test.each([undefined, null, 'SIGTERM', new Event('abort'), { on: () => undefined }, {}])(
-    '%o, which a listener may get, is none',
+    'ignore the event listener argument %o',
     given => {
       expect(graceOf(given as never)).toBeUndefined()
     },
@@ -86,7 +86,7 @@ describe('of close()', () => {
     [{ graceMs: -1 }, /^graceMs is -1\. Expected milliseconds/],
     [{ graceMs: Number.NaN }, /^graceMs is NaN/],
     [{ timeout: 5000 }, /^timeout is not a known option: write graceMs, in milliseconds/],
-  ])('%o', (options, message) => {
+  ])('reject %o', (options, message) => {
     expect(graceOf({ graceMs: 5 })).toBe(5)
     expect(refusal(() => graceOf(options))).toMatch(message)
   })

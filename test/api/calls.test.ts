@@ -50,7 +50,7 @@ function acceptAll(): void {
 }
 
 describe('schedule', () => {
-  test('tasks scheduled in one turn cross as one message, in order', async () => {
+  test('tasks scheduled in one event-loop turn are sent in order as one message', async () => {
     acceptAll()
     const answers = ['a', 'b', 'c'].map(id => engineCalls.schedule([input(id)]))
     await Promise.all(answers)
@@ -62,7 +62,7 @@ describe('schedule', () => {
     expect(message?.definitions[0]?.caller).toBe('ab'.repeat(8))
   })
 
-  test('a task that code after an await schedules in the same turn joins the message', async () => {
+  test('tasks scheduled after an await in the same turn are batched too', async () => {
     acceptAll()
     await Promise.all(
       Array.from({ length: 64 }, async (_, i) => {
@@ -73,7 +73,7 @@ describe('schedule', () => {
     expect(engine.frameCount).toBeLessThanOrEqual(2)
   })
 
-  test('each caller gets its own answers', async () => {
+  test('each caller receives its own results', async () => {
     const error = { name: 'CarillonError', message: 'no', code: 'CONFLICT' }
     engine.onSchedule = ({ call }) => engine.scheduled(call, ['created', 'exists', error, 'replaced'])
     const first = engineCalls.schedule([input('a')])
@@ -86,12 +86,12 @@ describe('schedule', () => {
     expect((await third).answers).toEqual(['replaced'])
   })
 
-  test('undefined stands for all created', async () => {
+  test('the result list is undefined if all tasks were created', async () => {
     acceptAll()
     expect(await engineCalls.schedule([input('a'), input('b')])).toEqual({ answers: undefined, copies: 1 })
   })
 
-  test('a list that is too large for one message is cut, and answered as one', async () => {
+  test('a list that exceeds one message is split, and its results are merged', async () => {
     engine.onSchedule = ({ call, definitions }) => {
       const last = definitions.at(-1)?.id === 't24999'
       engine.scheduled(call, last ? definitions.map(() => 'exists' as const) : definitions.length)
@@ -103,7 +103,7 @@ describe('schedule', () => {
     expect(answers?.[20_000]).toBe('exists')
   })
 
-  test('large payloads make small messages', async () => {
+  test('a message holds fewer tasks when payloads are large', async () => {
     acceptAll()
     const payload = JSON.stringify('x'.repeat(200_000))
     await engineCalls.schedule(Array.from({ length: 10 }, (_, i) => input(`t${i}`, payload)))
@@ -111,7 +111,7 @@ describe('schedule', () => {
     expect(engine.of('schedule').flatMap(each => each.definitions)).toHaveLength(10)
   })
 
-  test('calls beyond the limit of outstanding ones are refused until answers come', async () => {
+  test('calls beyond the in-flight limit are rejected until responses arrive', async () => {
     const first = engineCalls.schedule(Array.from({ length: 50_000 }, (_, i) => input(`t${i}`)))
     await expect(engineCalls.schedule([input('more')])).rejects.toMatchObject({ code: 'TOO_MANY' })
     await settled()
@@ -121,7 +121,7 @@ describe('schedule', () => {
     await engineCalls.schedule([input('more')])
   })
 
-  test('the mark is the lowest number without an answer', async () => {
+  test('the acknowledgement mark is the lowest pending request number', async () => {
     const one = engineCalls.schedule([input('a'), input('b')])
     await settled()
     const two = engineCalls.schedule([input('c')])
@@ -153,7 +153,7 @@ describe('schedule', () => {
     await three
   })
 
-  test('an aborted call rejects, and the late answer is no trouble', async () => {
+  test('an aborted call rejects, and its late response is ignored', async () => {
     const controller = new AbortController()
     const waiting = engineCalls.schedule([input('a')], controller.signal)
     controller.abort(new Error('enough'))
@@ -169,7 +169,7 @@ describe('schedule', () => {
 })
 
 describe('calls', () => {
-  test('are carried out in the order in which they were made', async () => {
+  test('are sent in call order', async () => {
     acceptAll()
     engineCalls.schedule([input('a')]).catch(() => undefined)
     engineCalls.change('cancel', 'a').catch(() => undefined)
@@ -188,7 +188,7 @@ describe('calls', () => {
     expect(engine.frameCount).toBe(1)
   })
 
-  test('a change has a requestId', async () => {
+  test('carry a request ID if they change a task', async () => {
     engineCalls.change('pause', 'a').catch(() => undefined)
     engineCalls.change('resume', 'a').catch(() => undefined)
     await settled()
@@ -199,7 +199,7 @@ describe('calls', () => {
     ])
   })
 
-  test('errors come back with their code and field', async () => {
+  test('reject with the code and field of the engine error', async () => {
     engine.onCall = call =>
       engine.answer(call, false, {
         name: 'CarillonError',
@@ -214,7 +214,7 @@ describe('calls', () => {
     expect(error).toMatchObject({ code: 'NOT_FOUND', message: 'no task "a"', field: 'id' })
   })
 
-  test('a result that is no longer waited for is forgotten', async () => {
+  test('unsubscribe from a result when the caller aborts', async () => {
     const controller = new AbortController()
     const waiting = engineCalls.call<'result'>({ method: 'result', id: 'a' }, controller.signal)
     await settled()
@@ -226,7 +226,7 @@ describe('calls', () => {
   })
 })
 
-test('a refusal names the line of its caller', async () => {
+test('the stack trace of a rejection includes the caller', async () => {
   async function mine(): Promise<void> {
     await engineCalls.change('pause', 'a')
   }
@@ -237,9 +237,9 @@ test('a refusal names the line of its caller', async () => {
   expect(await refused).toMatch(/at (?:async )?mine/)
 })
 
-describe('the end', () => {
+describe('engine link failures', () => {
   test.each(['a closed channel', 'an event', 'a message that can not be read', 'an unknown message'])(
-    '%s rejects all that waits',
+    '%s rejects all pending calls',
     async how => {
       const waiting = [
         engineCalls.schedule([input('a')]),
@@ -267,7 +267,7 @@ describe('the end', () => {
     },
   )
 
-  test('an answer without a waiting call is ignored', async () => {
+  test('a response without a pending call is ignored', async () => {
     engine.scheduled(77, 1)
     engine.answer(78, true, {})
     acceptAll()
@@ -275,8 +275,8 @@ describe('the end', () => {
   })
 })
 
-describe('ids', () => {
-  test('that are made in one turn come in groups, also if of several calls; the next turn begins anew', async () => {
+describe('generated task IDs', () => {
+  test('are grouped across the calls of one turn, and the next turn starts a new group', async () => {
     acceptAll()
     const turn = (): string[] =>
       Array.from({ length: 4 }, () => {
@@ -289,7 +289,7 @@ describe('ids', () => {
     expect(turn()).toEqual(['_003', '_004', '_004', '_005'])
   })
 
-  test('of two callers differ', () => {
+  test('differ between callers', () => {
     const [ours] = channelPair()
     const random = { float: () => 0, bytes: (length: number) => new Uint8Array(length).fill(1) }
     const other = new EngineCalls(
@@ -301,7 +301,7 @@ describe('ids', () => {
   })
 })
 
-describe('a message that is sent again', () => {
+describe('a repeated send()', () => {
   const stamps = () =>
     engine.of('call').map(({ request }) => {
       const { caller: by, n } = request as { caller: string; n: number }
@@ -311,7 +311,7 @@ describe('a message that is sent again', () => {
     engineCalls.change('send', 't', undefined, { name: 'go', value }, ...more).catch(error => error.code)
   const error = { name: 'CarillonError', message: 'too few', code: 'NOT_DURABLE' }
 
-  test('after NOT_DURABLE is the same request, and after an answer another one', async () => {
+  test('reuses the request ID after NOT_DURABLE, but not after a success', async () => {
     engine.onCall = call => engine.answer(call, engine.of('call').length > 1, { ...error, run: 'r' })
     expect(await send('1')).toBe('NOT_DURABLE')
     await send('2')
@@ -322,7 +322,7 @@ describe('a message that is sent again', () => {
     expect(new Set([first, other, next]).size).toBe(3)
   })
 
-  test('is so for clients too, whose requests have names of their own; not where the user has named them', async () => {
+  test('reuses a client-generated request ID, but never overrides an explicit one', async () => {
     engine.onCall = call => engine.answer(call, false, error)
     const [a, b, c] = [1, 2, 3].map(byte => new Uint8Array(8).fill(byte))
     await send('1', a, true)

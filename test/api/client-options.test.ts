@@ -5,7 +5,7 @@ import { SECRET } from '../support/loopback-nodes.ts'
 
 const mesh = { secret: SECRET }
 
-test('a client that reaches nobody is told where it tried, and can be given up before', async () => {
+test('createClient reports the addresses that it could not reach, and can be aborted', async () => {
   const join = [`127.0.0.1:${await freePort()}`]
   await expect(createClient({ join, mesh, waitMs: 300 })).rejects.toMatchObject({
     code: 'NOT_CONNECTED',
@@ -15,7 +15,7 @@ test('a client that reaches nobody is told where it tried, and can be given up b
   await expect(createClient({ join, mesh, signal })).rejects.toMatchObject({ code: 'ABORTED' })
 })
 
-describe('a wrong option of a client', () => {
+describe('an invalid client option', () => {
   const join = ['127.0.0.1:7400']
   test.each<[string, object, string, string]>([
     ['no addresses', {}, 'join', 'an array of node addresses, or an array with one join token'],
@@ -56,7 +56,7 @@ describe('a wrong option of a client', () => {
       'waitMs',
       'milliseconds from 1 to 86400000',
     ],
-  ])('%s is refused with what is allowed', async (_, options, field, text) => {
+  ])('is rejected with the expected value: %s', async (_, options, field, text) => {
     await expect(createClient(options as CreateClientOptions<Handlers>)).rejects.toMatchObject({
       code: 'INVALID',
       field,

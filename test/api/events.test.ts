@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { EventFeed } from '../../src/api/events.ts'
 
-test('each watch asks for its events before the program goes on, whoever watches already', async () => {
+test('each watch subscribes synchronously, even if other watches exist', async () => {
   const asked = []
   const ask = ({ topics, after }, signal) =>
     new Promise((resolve, reject) => {
@@ -23,7 +23,7 @@ test('each watch asks for its events before the program goes on, whoever watches
   await all.return()
   await clock.advanceBy(10_000)
   expect(asked).toHaveLength(4)
-  // Nobody knew where the events were meanwhile.
+  // The feed lost its cursor while it had no watchers.
   feed.watch({ types: ['run'] }, undefined)
   expect(asked[4]).toMatchObject({ topics: 1, after: undefined })
   feed.stop()

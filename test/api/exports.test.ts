@@ -1,4 +1,4 @@
-/** Whatever a store has: exported, and imported into an empty one, it answers all questions the same, and goes on the same. */
+/** After an export and an import into an empty store, queries return the same results and tasks run the same way. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -50,7 +50,7 @@ async function imported({ node }: TestMesh, lines: readonly object[]): Promise<v
   expect(answers.filter(answer => (answer as { status?: string }).status !== 'created')).toEqual([])
 }
 
-/** Past runs, and notes of past attempts, are the history of a store, which stays where it is. */
+/** Removes run history and attempt details, which are not exported. */
 function plain({ lastRun: _, lastSuccess: _success, open, ...task }: TaskView): object {
   return { ...task, open: open.map(({ node: _, worker: _worker, ...run }) => run) }
 }
@@ -135,7 +135,7 @@ async function scheduled(
   return ids
 }
 
-test('any store, exported and imported, answers all questions the same, and its tasks go on the same', async () => {
+test('export and import preserve query results and future runs for arbitrary tasks', async () => {
   let count = 0
   await fc.assert(
     fc.asyncProperty(
@@ -178,29 +178,32 @@ test('any store, exported and imported, answers all questions the same, and its 
 test.each([
   [1, 3],
   [3, 1],
-])('from %i to %i nodes steps, children, strict tasks and the order of others go along', async (from, to) => {
-  await using here = await createTestMesh({ handlers, nodes: from, startAt: START })
-  for (const [id, name] of [
-    ['paid', 'order'],
-    ['parent', 'family'],
-  ] as const)
-    await here.node.schedule({ id, name, guarantee: id === 'paid' ? 'exactly-once' : undefined })
-  for (const payload of ['x', 'y', 'z'])
-    await here.node.schedule({ name: 'mail', tenant: 'acme', inOrder: true, payload, after: '3 days' })
-  await here.advance('1h')
-  await using there = await createTestMesh({ handlers, nodes: to, startAt: here.now, seed: 2 })
-  await imported(there, await exported(here))
-  await there.advance('6 days')
-  const results = there.ran({ outcome: 'completed' }).map(({ result }) => result)
-  expect(results).toEqual([
-    ...['x', 'y', 'z'].map(payload => `sent to ${payload}`),
-    'sent to b',
-    ['sent to a', 'sent to b'],
-    '17 paid, approved by nobody',
-  ])
-})
+])(
+  'an export from %i to %i nodes preserves steps, child tasks, strict tasks and FIFO order',
+  async (from, to) => {
+    await using here = await createTestMesh({ handlers, nodes: from, startAt: START })
+    for (const [id, name] of [
+      ['paid', 'order'],
+      ['parent', 'family'],
+    ] as const)
+      await here.node.schedule({ id, name, guarantee: id === 'paid' ? 'exactly-once' : undefined })
+    for (const payload of ['x', 'y', 'z'])
+      await here.node.schedule({ name: 'mail', tenant: 'acme', inOrder: true, payload, after: '3 days' })
+    await here.advance('1h')
+    await using there = await createTestMesh({ handlers, nodes: to, startAt: here.now, seed: 2 })
+    await imported(there, await exported(here))
+    await there.advance('6 days')
+    const results = there.ran({ outcome: 'completed' }).map(({ result }) => result)
+    expect(results).toEqual([
+      ...['x', 'y', 'z'].map(payload => `sent to ${payload}`),
+      'sent to b',
+      ['sent to a', 'sent to b'],
+      '17 paid, approved by nobody',
+    ])
+  },
+)
 
-test('what somebody has edited in a line counts, also of a dead task, whose steps stay done; the rest is as it was', async () => {
+test('an import applies edits to exported lines, and keeps the completed steps of a dead task', async () => {
   let charged = 0
   const ship = async (run: Run<{ city: string }>) => {
     await run.step('charge', () => void charged++)
@@ -226,7 +229,7 @@ test('what somebody has edited in a line counts, also of a dead task, whose step
   expect((await there.node.task('moved'))?.nextAt).toBe(START + 2 * DAY_MS)
 })
 
-test('lines of version 0.1.0, which have no record, are taken as well', async () => {
+test('an import accepts lines from version 0.1.0, which contain no record', async () => {
   await using there = await createTestMesh({ handlers, startAt: START })
   const at = new Date(START + DAY_MS).toISOString()
   const key = 'key-0123456789012345678901234567890123456789'

@@ -3,7 +3,7 @@ import { Listeners } from '../../src/api/listeners.ts'
 
 const refused = (line: string) => ({ type: 'refused', code: 'OTHER_MESH', line }) as const
 
-test('events from before the user has the node reach its listeners, in their order', () => {
+test('events emitted during startup are delivered to listeners in order', () => {
   const listeners = new Listeners()
   const heard: string[] = []
   listeners.hold()
@@ -16,7 +16,7 @@ test('events from before the user has the node reach its listeners, in their ord
   expect(heard).toEqual(['first', 'second', 'third'])
 })
 
-test('held events are bounded', () => {
+test('the startup event buffer is bounded', () => {
   const listeners = new Listeners()
   let heard = 0
   listeners.hold()

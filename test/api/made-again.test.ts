@@ -1,4 +1,4 @@
-/** Programs that schedule what recurs at each start, without an id: real nodes, one after the other, on one directory. */
+/** Tests the warning for applications that schedule a recurring task without an ID at every start. */
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -20,17 +20,17 @@ beforeEach(async () => {
 })
 afterEach(() => rm(dataDir, { recursive: true, force: true }))
 
-/** One start of a program that schedules these. `told`: how many lines there are by its end. */
+/** Starts a node, schedules the tasks, and waits until the log has `told` lines in total. */
 async function start(tasks: readonly TaskOptions[], told: number): Promise<void> {
   const handlers = { report: () => undefined, other: () => undefined }
   await using node = await createNode({ dataDir, handlers, log: line => lines.push(line) })
   for (const task of tasks) await node.schedule(task)
-  // Its look is behind this call, which reads the same tasks.
+  // The duplicate check reads the same tasks, so this call gives it time to finish.
   for await (const _ of node.tasks({ name: 'report' }));
   await eventually(() => lines.length >= told, `${told} lines`)
 }
 
-test('a recurring task that each start adds again is told, once a start', async () => {
+test('a recurring task that every restart duplicates logs one warning per start', async () => {
   await start([REPORT], 0)
   expect(lines).toEqual([])
   await start([REPORT], 1)
@@ -41,7 +41,7 @@ test('a recurring task that each start adds again is told, once a start', async 
   ])
 })
 
-test('tasks with an id or a key, one-shots, and tasks that differ are not told', async () => {
+test('one-off tasks, differing tasks and tasks with an ID or key log no duplicate warning', async () => {
   const tasks: TaskOptions[] = [
     { ...REPORT, id: 'yearly' },
     { ...REPORT, key: 'yearly' },
@@ -56,7 +56,7 @@ test('tasks with an id or a key, one-shots, and tasks that differ are not told',
   expect(lines).toEqual([])
 })
 
-test('a program that makes several alike by itself is not told, and each name is looked at once', async () => {
+test('duplicates created by one process log no warning, and each handler name is checked once', async () => {
   const asked: string[] = []
   const view = (id: string): TaskView => ({ id, schedule: { kind: 'at', at: 0 }, policy: {} }) as TaskView
   const own = ['0mwzfgccv000_0005ewlky', '0mwzfgccv001_0015ewlky']

@@ -3,7 +3,7 @@ import { checkHandlers } from '../../src/api/node-options.ts'
 
 const mail = (): void => undefined
 
-test('functions by name are taken, also those of a module', async () => {
+test('handlers accepts a plain object or module namespace of functions', async () => {
   for (const handlers of [
     undefined,
     {},
@@ -24,6 +24,6 @@ test.each<[unknown, RegExp]>([
   [{ mail: 'mail' }, /^handlers\["mail"\] is "mail"\. Expected a function/],
   [{ email: { send: mail } }, /^handlers\["email"\] is .*\. Expected a function/],
   [{ 'a b': mail }, /^handlers\["a b"\] is "a b"\. Expected 1 to 200 letters/],
-])('%o is refused', (handlers, message) => {
+])('handlers rejects %o', (handlers, message) => {
   expect(() => checkHandlers(handlers as never)).toThrow(message)
 })

@@ -8,7 +8,7 @@ type Answer = CallAnswers['ready']
 const NOT_YET: Answer = { ready: false, missing: 'two nodes', isShutOut: false }
 const NOW: Answer = { ready: true, missing: null, isShutOut: false }
 
-/** An engine that answers when it is told to. */
+/** A fixture whose engine responds to readiness requests only when the test calls `answer`. */
 class Bed {
   readonly waitMs: number[] = []
   readonly readyWait: ReadyWait
@@ -39,7 +39,7 @@ class Bed {
   }
 }
 
-test('calls wait for the mesh, go on in their order, and from then on at once', async () => {
+test('calls are queued in order until the mesh is ready, and sent immediately afterwards', async () => {
   const bed = new Bed()
   const calls = [1, 2, 3].map(n => bed.call(n))
   await bed.answer(NOT_YET)
@@ -54,7 +54,7 @@ test('calls wait for the mesh, go on in their order, and from then on at once', 
   expect(bed.waitMs.length).toBe(3)
 })
 
-test('a call that its caller gave up is not sent, and fails with what was missing', async () => {
+test('an aborted call is not sent, and its error explains why the mesh was not ready', async () => {
   const bed = new Bed()
   const giveUp = new AbortController()
   const given = bed.call(1, giveUp.signal)
@@ -70,7 +70,7 @@ test('a call that its caller gave up is not sent, and fails with what was missin
   expect(bed.sent).toEqual([2])
 })
 
-test('if every node refuses this one, calls and ready() are refused with the reason, and later ones ask again', async () => {
+test('if all peers reject this node, calls and ready() fail with the reason, and later calls check again', async () => {
   const bed = new Bed()
   const calls = [bed.call(1), bed.readyWait.ready(undefined)]
   const refused = { code: 'NOT_OWNER', message: expect.stringContaining('the secrets differ') }
@@ -94,7 +94,7 @@ test('calls fail with the upgrade step if the node is too old to know the readin
   expect(bed.sent).toEqual([])
 })
 
-test('a node that closes, or whose engine dies, sends nothing of what waits', async () => {
+test('queued calls reject when the node closes or its engine dies', async () => {
   const closed = new Bed()
   const call = expect(closed.call(1)).rejects.toMatchObject({ code: 'CLOSED' })
   closed.readyWait.stop(new CarillonError('CLOSED', 'closed'))
@@ -107,7 +107,7 @@ test('a node that closes, or whose engine dies, sends nothing of what waits', as
   await lost
 })
 
-test('waiting calls are bounded by their tasks, and those that were given up make room', async () => {
+test('the call queue is bounded by task count, and aborted calls free their capacity', async () => {
   const bed = new Bed(10)
   const giveUp = new AbortController()
   const first = expect(bed.call(1, giveUp.signal, 8)).rejects.toMatchObject({ code: 'ABORTED' })
@@ -128,7 +128,7 @@ test('a client that loses its node before the mesh was ready waits for another',
   expect(await call).toBe(1)
 })
 
-test('a mesh that was ready before anybody called counts as ready: later calls have the deadlines of the nodes', async () => {
+test('calls are not queued if the mesh became ready before the first call', async () => {
   const bed = new Bed()
   bed.readyWait.look()
   await bed.answer(NOT_YET)

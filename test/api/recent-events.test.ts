@@ -12,7 +12,7 @@ const eventOf = (n: number, name = 'mail'): MeshEvent => ({
 const eventsFrom = (from: number, count: number): MeshEvent[] =>
   Array.from({ length: count }, (_, i) => eventOf(from + i))
 
-test('each reader gets what has come since it began, and fits', () => {
+test('each reader receives the matching events added after it subscribed', () => {
   const recent = new RecentEvents()
   recent.add('events', [eventOf(1)], 10)
   let news = 0
@@ -29,7 +29,7 @@ test('each reader gets what has come since it began, and fits', () => {
   expect(news).toBe(1)
 })
 
-test('a slow reader gets a gap with the number of what is gone, and memory stays bounded', () => {
+test('a slow reader receives a gap event with the number of dropped events', () => {
   const recent = new RecentEvents()
   const slow = recent.read({}, () => undefined)
   const total = 100_000
@@ -40,7 +40,7 @@ test('a slow reader gets a gap with the number of what is gone, and memory stays
   expect(rest.at(-1)).toEqual(eventOf(total - 1))
 })
 
-test('few events that are long fill no memory either', () => {
+test('the event buffer is also bounded in bytes', () => {
   const recent = new RecentEvents()
   const slow = recent.read({}, () => undefined)
   for (let i = 0; i < 1000; i++) recent.add('events', [eventOf(i)], 64 * 1024)

@@ -1,4 +1,7 @@
-/** Handlers that are registered know the others by type. A program of its own, as what it declares would count in all tests. */
+/**
+ * Tests type inference between registered handlers. The program is compiled separately, because its type declarations
+ * would affect all tests.
+ */
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -50,13 +53,13 @@ const isKnown: Same<
 > = true
 
 export const wrong = async (run: Run) => {
-  // @ts-expect-error a number is no item
+  // @ts-expect-error the payload must be a string
   await run.all([{ name: 'ship', payload: 5 }])
-  // @ts-expect-error nor are many
+  // @ts-expect-error payloads in a mapped array are checked
   await run.all([1, 2].map(item => ({ name: 'ship', payload: item })))
-  // @ts-expect-error one of them
+  // @ts-expect-error the second payload has the wrong type
   await run.all([{ name: 'ship', payload: 'tea' }, { name: 'count', payload: 'tea' }])
-  // @ts-expect-error a follow-up
+  // @ts-expect-error follow-up payloads are checked
   run.schedule({ name: 'ship', payload: 5 })
 }
 
@@ -67,7 +70,7 @@ const messages: [
 export { isKnown, messages }
 `
 
-test('run.all() checks payloads and knows results, without a type that its user writes', () => {
+test('run.all() checks payload types and infers result types without annotations', () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-types-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   writeFileSync(join(folder, 'program.mts'), PROGRAM)

@@ -1,11 +1,11 @@
-/** A call with a requestId is carried out once, wherever and by whomever it is made again. */
+/** A call with a requestId executes once, even if another caller repeats it on another node. */
 
 import { expect, test } from 'vitest'
 import { createTestMesh } from '../../testing/index.ts'
 
 const open = (nodes: number) => createTestMesh({ nodes, handlers: { work: async run => run.payload } })
 
-test('repeated at another node, a new task is the same one', async () => {
+test('repeating schedule() with a requestId on another node returns the same task', async () => {
   await using mesh = await open(3)
   const call = { requestId: 'order 17' }
   const first = await mesh.node.schedule({ name: 'work', payload: 1 }, call)
@@ -19,7 +19,7 @@ test('repeated at another node, a new task is the same one', async () => {
   expect(other.id).not.toBe(first.id)
 })
 
-test('a list is repeated as a whole, however long', async () => {
+test('a requestId deduplicates a list of 25,000 tasks', async () => {
   await using mesh = await open(1)
   const list = Array.from({ length: 25_000 }, (_, i) => ({ name: 'work', payload: i, after: '1h' }) as const)
   const first = await mesh.node.schedule(list, { requestId: 'bulk' })
@@ -29,7 +29,7 @@ test('a list is repeated as a whole, however long', async () => {
   expect((await mesh.node.status()).counters.created).toBe(list.length)
 })
 
-test('commands get the answer of the first call, also after a crash', async () => {
+test('a repeated command returns the original response, even after a crash', async () => {
   await using mesh = await open(1)
   await mesh.node.schedule({ id: 'a', name: 'work', every: '1h' })
   const run = await mesh.node.trigger('a', { requestId: 'now' })
@@ -43,7 +43,7 @@ test('commands get the answer of the first call, also after a crash', async () =
   expect(await mesh.node.cancel('a')).toBe(false)
 })
 
-test('what is no requestId is refused', async () => {
+test('an invalid requestId is rejected', async () => {
   await using mesh = await open(1)
   for (const requestId of ['', 'x'.repeat(256), 'ä', 5 as never])
     await expect(mesh.node.cancel('a', { requestId })).rejects.toMatchObject({ field: 'requestId' })

@@ -1,4 +1,4 @@
-/** A call that is repeated because its answer was lost is the same request, or has the same instant. */
+/** A call that is retried after a lost response reuses the original request ID, or at least the original due time. */
 
 import { expect, test } from 'vitest'
 import { Repeats } from '../../src/api/request-ids.ts'
@@ -8,7 +8,7 @@ import type { DefinitionInput } from '../../src/model/task/definition.ts'
 const UNKNOWN = new CarillonError('NOT_DURABLE', 'too few have it')
 const REFUSED = new CarillonError('INVALID', 'no')
 
-/** A caller as it numbers its requests; instants in s. */
+/** Simulates a caller that numbers its requests. Times are in seconds. */
 class Calls {
   readonly repeats = new Repeats()
   #n = 0
@@ -36,7 +36,7 @@ class Calls {
   }
 }
 
-test('it is the same request as long as that is remembered, then one of the same instant, then a new one', () => {
+test('a retry reuses the request ID at first, later only the due time, and finally neither', () => {
   const calls = new Calls()
   for (const [at, wanted] of [
     [0, { n: 0, due: 0 }],
@@ -52,7 +52,7 @@ test('it is the same request as long as that is remembered, then one of the same
   }
 })
 
-test('after an answer, a refusal or a cancel a call is a new one', () => {
+test('a call is a new request after a success, a rejection or a cancel', () => {
   const calls = new Calls()
   const unknown = (at: number): boolean => calls.repeats.answered('a', calls.call(at).n, UNKNOWN)
   unknown(0)
@@ -65,7 +65,7 @@ test('after an answer, a refusal or a cancel a call is a new one', () => {
   expect(calls.call(5)).toEqual({ n: 3, due: 5 })
 })
 
-test('a caller that gave a call up does not know its answer, and may repeat it', () => {
+test('retrying an aborted call reuses its request ID', () => {
   const calls = new Calls()
   calls.call(0)
   calls.repeats.givenUp('a')
@@ -75,7 +75,7 @@ test('a caller that gave a call up does not know its answer, and may repeat it',
   expect(calls.call(3)).toEqual({ n: 1, due: 3 })
 })
 
-test('another task of the id is a new one; a key stands for one task, whatever else is said', () => {
+test('a changed definition is a new request for an ID, but a retry for a key', () => {
   const calls = new Calls()
   const next = (more: Parameters<Calls['call']>[1]): unknown => {
     calls.repeats.forget('a')
@@ -86,12 +86,12 @@ test('another task of the id is a new one; a key stands for one task, whatever e
   expect(next({ ifAbsent: true })).toBe(60)
 })
 
-test('engines are told to remember what may be repeated, and no longer', () => {
+test('requests stay unacknowledged only while they can be retried', () => {
   const calls = new Calls()
   calls.repeats.answered('a', calls.call(0).n, UNKNOWN)
   calls.repeats.answered('b', calls.call(10, { id: 'b' }).n, UNKNOWN)
   calls.repeats.changed('c', { caller: 'me', n: 7, madeAt: 20_000 }, UNKNOWN)
-  // It is of somebody else, and none of these numbers.
+  // This request belongs to another caller, so its number does not count.
   calls.repeats.changed('d', { caller: 'you', n: 0, madeAt: 20_000 }, UNKNOWN)
   expect([30, 45, 55, 65].map(at => calls.repeats.acknowledgedBelow('me', at * 1000))).toEqual([
     0,
@@ -99,12 +99,12 @@ test('engines are told to remember what may be repeated, and no longer', () => {
     7,
     Number.POSITIVE_INFINITY,
   ])
-  // Also while it is under way.
+  // The request also stays unacknowledged while its retry is in flight.
   expect(calls.call(46, { id: 'b' }).n).toBe(1)
   expect(calls.repeats.acknowledgedBelow('me', 46_000)).toBe(1)
 })
 
-test('a change without an answer is repeated as it was: it is made once', () => {
+test('a command with an unknown outcome is retried with the same request ID', () => {
   const { repeats } = new Calls()
   const stamp = { caller: 'me', n: 4, madeAt: 0 }
   expect(repeats.change('trigger a', 0)).toBeUndefined()

@@ -1,4 +1,7 @@
-/** What TypeScript says about a wrong call of schedule(): it tells of the last overload only, so that one has to be about the mistake. */
+/**
+ * Tests compiler errors for invalid schedule() calls. TypeScript reports only the last overload, so that overload must
+ * reveal the mistake.
+ */
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -17,7 +20,7 @@ const CALLS: ReadonlyArray<readonly [call: string, error: string]> = [
   ["[{ name: 'other', crom: '' }]", "'crom' does not exist in type"],
 ]
 
-test('the error of a wrong task, alone or in a list, names what is wrong', () => {
+test('the type error for an invalid task or task list names the mistake', () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-type-errors-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   const head = `import type { Run } from 'handlers/handler-types'
@@ -31,7 +34,7 @@ declare const node: Node<{ mail: (run: Run<{ to: string }>) => void }>
   const config = {
     extends: join(ROOT, 'tsconfig.json'),
     compilerOptions: {
-      // Not the whole package, which takes a while.
+      // Compiling the whole package would be slow.
       paths: { '*': [join(ROOT, 'src/api/*.ts')] },
       typeRoots: [join(ROOT, 'node_modules/@types')],
     },

@@ -39,14 +39,14 @@ const node = {
 } as unknown as Node<H>
 
 describe('createNode', () => {
-  test('takes its handlers as they are, and gives a node of them', () => {
+  test('infers the node type from the handlers', () => {
     type Made = (options: { handlers: H }) => ReturnType<typeof createNode<H>>
     expectTypeOf<ReturnType<Made>>().toEqualTypeOf<Promise<Node<H>>>()
     expectTypeOf<Awaited<ReturnType<typeof createNode>>>().toExtend<{ close(): Promise<void> }>()
     expect(Object.keys(handlers)).toEqual(['mail', 'count', 'ping', 'any', 'maybe', 'loose', 'names'])
   })
 
-  test('takes any handler, and nothing that is none', () => {
+  test('accepts only functions as handlers', () => {
     expectTypeOf<(run: Run<{ a: 1 }>) => Promise<void>>().toExtend<Handler>()
     expectTypeOf<() => void>().toExtend<Handler>()
     expectTypeOf<string>().not.toExtend<Handler>()
@@ -56,7 +56,7 @@ describe('createNode', () => {
 })
 
 describe('createClient', () => {
-  test("takes handlers as a node does, and gives a client of them, without what is a node's own", () => {
+  test('infers the client type from the handlers, without node-only members', () => {
     type Made = (options: { join: string[]; handlers: H }) => ReturnType<typeof createClient<H>>
     expectTypeOf<ReturnType<Made>>().toEqualTypeOf<Promise<Client<H>>>()
     expectTypeOf<Client<H>['schedule']>().toEqualTypeOf<Node<H>['schedule']>()
@@ -70,7 +70,7 @@ describe('createClient', () => {
 })
 
 describe('schedule', () => {
-  test('infers the result from the handler, awaited', async () => {
+  test('infers the awaited result type from the handler', async () => {
     const mail = await node.schedule({ name: 'mail', payload: { to: 'a' } })
     expectTypeOf(mail).toEqualTypeOf<Task<{ sent: string }>>()
     expectTypeOf(mail.result).returns.resolves.toEqualTypeOf<{ sent: string }>()
@@ -81,7 +81,7 @@ describe('schedule', () => {
     expect(asked.splice(0)).toHaveLength(3)
   })
 
-  test('of a name without a handler stays possible, untyped', async () => {
+  test('accepts a name without a local handler, with an unknown result type', async () => {
     const other = await node.schedule({ name: 'elsewhere', payload: { what: 'ever' } })
     expectTypeOf(other).toEqualTypeOf<Task<unknown>>()
     const named = 'a' as string
@@ -91,10 +91,10 @@ describe('schedule', () => {
     expect(asked.splice(0)).toHaveLength(3)
   })
 
-  test('refuses a payload that the handler does not take', async () => {
-    // @ts-expect-error a number is no address
+  test('rejects a payload of the wrong type', async () => {
+    // @ts-expect-error `to` must be a string
     await node.schedule({ name: 'mail', payload: { to: 5 } })
-    // @ts-expect-error a text is no number
+    // @ts-expect-error the payload must be a number
     await node.schedule({ name: 'count', payload: 'one' })
     // @ts-expect-error no such option
     await node.schedule({ name: 'ping', everyMs: 5 })
@@ -103,10 +103,10 @@ describe('schedule', () => {
     expect(asked.splice(0)).toHaveLength(4)
   })
 
-  test('asks for a payload where the handler wants one', async () => {
-    // @ts-expect-error whom to?
+  test('requires a payload if the handler declares one', async () => {
+    // @ts-expect-error the payload is required
     await node.schedule({ name: 'mail' })
-    // @ts-expect-error undefined is no number
+    // @ts-expect-error the payload must be a number
     await node.schedule({ name: 'count', payload: undefined })
     await node.schedule({ name: 'ping' })
     await node.schedule({ name: 'any' })
@@ -116,7 +116,7 @@ describe('schedule', () => {
     expect(asked.splice(0)).toHaveLength(7)
   })
 
-  test('takes tasks whose type leaves the payload open', async () => {
+  test('accepts tasks with an untyped payload', async () => {
     const known: TaskFor<H, 'count'> = { name: 'count', payload: 1 }
     expectTypeOf(await node.schedule(known)).toEqualTypeOf<Task<number>>()
     const plain: TaskOptions = { name: 'count', payload: 1 }
@@ -128,8 +128,8 @@ describe('schedule', () => {
     expect(asked.splice(0)).toHaveLength(5)
   })
 
-  test('of a list refuses wrong payloads and unknown options, too', async () => {
-    // @ts-expect-error a number is no address
+  test('rejects wrong payloads and unknown options in a list', async () => {
+    // @ts-expect-error `to` must be a string
     await node.schedule([{ name: 'ping' }, { name: 'mail', payload: { to: 5 } }])
     // @ts-expect-error no such field
     await node.schedule([{ name: 'mail', payload: { to: 'a', too: 5 } }])
@@ -140,12 +140,12 @@ describe('schedule', () => {
     // @ts-expect-error a task has a name or a command
     await node.schedule([{ payload: 5 }])
     const texts = ['one'].map(payload => ({ name: 'count' as const, payload }))
-    // @ts-expect-error a text is no number
+    // @ts-expect-error the payload must be a number
     await node.schedule(texts)
     expect(asked.splice(0)).toHaveLength(6)
   })
 
-  test('of a list infers a tuple, position by position', async () => {
+  test('infers a tuple from an array literal', async () => {
     const list = await node.schedule([
       { name: 'mail', payload: { to: 'a' } },
       { name: 'count', payload: 1 },
@@ -156,13 +156,13 @@ describe('schedule', () => {
     const [mail, count] = list
     expectTypeOf(mail.result).returns.resolves.toEqualTypeOf<{ sent: string }>()
     expectTypeOf(count.result).returns.resolves.toEqualTypeOf<number>()
-    // @ts-expect-error there is no fifth
+    // @ts-expect-error the tuple has four elements
     expect(list[4]).toBeUndefined()
     expect(list).toHaveLength(4)
     expect(asked.splice(0)).toHaveLength(1)
   })
 
-  test('of a list that was made elsewhere gives a list', async () => {
+  test('infers an array from an array variable', async () => {
     const tasks = [1, 2, 3].map(payload => ({ name: 'count' as const, payload }))
     const made = await node.schedule(tasks)
     expectTypeOf(made).toEqualTypeOf<Task<number>[]>()
@@ -192,17 +192,17 @@ describe('steps', () => {
     H & { order: typeof order }
   >
 
-  test('know the messages that the handler declares, and results that it names', async () => {
+  test('use the declared message and result types', async () => {
     expectTypeOf(order).returns.resolves.toEqualTypeOf<{ by: string; text: string; parcels: number[] }>()
     expectTypeOf(order).toExtend<Handler>()
     await ofOrders.send('a', 'approved', { by: 'ann' })
     await ofOrders.send('a', 'note', ['any'])
-    // @ts-expect-error a number is no name
+    // @ts-expect-error `by` must be a string
     await ofOrders.send('a', 'approved', { by: 5 })
     expect(sent).toHaveLength(3)
   })
 
-  test('give what JSON makes of a result', () => {
+  test('return the JSON-serialized type of their result', () => {
     type Json = string | number | null | Json[] | { [key: string]: Json }
     const work = async (run: Run) => ({
       at: await run.step('at', () => new Date(), { undo: at => expectTypeOf(at).toEqualTypeOf<string>() }),
@@ -226,15 +226,15 @@ describe('steps', () => {
     expect(work).toBeTypeOf('function')
   })
 
-  test('give unknown where nothing is known', () => {
+  test('default to unknown without type annotations', () => {
     const plain = async (run: Run) => [await run.waitFor('x'), await run.all([{ name: 'x' }])] as const
     expectTypeOf(plain).returns.resolves.toEqualTypeOf<readonly [unknown, [unknown]]>()
     expect(plain).toBeTypeOf('function')
   })
 })
 
-describe('the types by themselves', () => {
-  test('TaskFor knows the payload of a name', () => {
+describe('exported types', () => {
+  test('TaskFor infers the payload type from the handler name', () => {
     expectTypeOf<TaskFor<H, 'count'>['payload']>().toEqualTypeOf<number | undefined>()
     expectTypeOf<TaskFor<H, 'mail'>['name']>().toEqualTypeOf<'mail'>()
     expectTypeOf<TaskFor<H, 'elsewhere'>['payload']>().toEqualTypeOf<unknown>()
@@ -259,7 +259,7 @@ describe('the types by themselves', () => {
     expect(heard).toEqual([5])
   })
 
-  test("a run's payload is what its handler says", () => {
+  test('Run has the declared payload type', () => {
     expectTypeOf<Run<{ a: number }>['payload']>().toEqualTypeOf<{ a: number }>()
     expectTypeOf<Run['payload']>().toEqualTypeOf<unknown>()
     expectTypeOf<Node['schedule']>().toBeCallableWith({ name: 'anything', payload: 1 })

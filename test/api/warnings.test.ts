@@ -26,7 +26,7 @@ beforeEach(() => {
   })
 })
 
-/** Passes that much time. */
+/** Advances time and fires the pending timers. */
 async function pass(ms: number): Promise<void> {
   now += ms
   for (const timer of timers.splice(0)) {
@@ -36,11 +36,11 @@ async function pass(ms: number): Promise<void> {
   await new Promise(setImmediate)
 }
 
-describe('a run that failed for good', () => {
+describe('a permanently failed run', () => {
   const run = { id: 'mail@17', name: 'mail', attempt: 5, error: { name: 'Error', message: 'no\nluck' } }
   const failing = (count: number) => ({ type: 'failing', run, count }) as unknown as EngineEvent
 
-  test('is told with its error, in one line', () => {
+  test('is logged on one line with its error', () => {
     warnings.event(failing(1))
     warnings.event(failing(12))
     expect(lines).toEqual([
@@ -49,17 +49,17 @@ describe('a run that failed for good', () => {
     ])
   })
 
-  test.each(['failing', 'run'])('is not told if somebody listens to %s', type => {
+  test.each(['failing', 'run'])('is not logged if a %s listener exists', type => {
     heard.add(type)
     warnings.event(failing(1))
     expect(lines).toEqual([])
   })
 })
 
-describe('a name without a handler', () => {
+describe('a missing handler', () => {
   const waiting = (runs: number): EngineEvent => ({ type: 'no-worker', name: 'mail', waiting: runs })
 
-  test('is told once, with all that waits by then', async () => {
+  test('is logged once, with the current number of waiting runs', async () => {
     warnings.event(waiting(1))
     warnings.event(waiting(3))
     expect(lines).toEqual([])
@@ -71,7 +71,7 @@ describe('a name without a handler', () => {
     ])
   })
 
-  test('is not told if a handler comes soon', async () => {
+  test('is not logged if it is registered soon afterwards', async () => {
     warnings.event(waiting(1))
     warnings.event(waiting(0))
     await pass(HANDLER_MS)
@@ -79,7 +79,7 @@ describe('a name without a handler', () => {
   })
 })
 
-describe('missing copies', () => {
+describe('missing replicas', () => {
   const member = (state: string) => ({ type: 'member', state }) as unknown as EngineEvent
   const ranges = (belowReplicas: number) => ({ belowReplicas, of: 256 })
   const stores = [
@@ -87,7 +87,7 @@ describe('missing copies', () => {
     { node: 'the-node-that-is-12345678', boot: 1, state: 'away', addresses: ['10.0.0.2:7400'] },
   ]
 
-  test('are told once, and once they are all there again', async () => {
+  test('are logged once, and so is their recovery', async () => {
     mesh = { ranges: ranges(128), stores }
     warnings.event(member('away'))
     warnings.event(member('gone'))
@@ -103,7 +103,7 @@ describe('missing copies', () => {
     ])
   })
 
-  test('are not told of nodes that are started again one after the other', async () => {
+  test('are not logged during a rolling restart', async () => {
     warnings.event(member('away'))
     for (let boot = 1; boot < 9; boot++) {
       mesh = { ranges: ranges(128), stores: [{ ...stores[1], boot }] }
@@ -112,7 +112,7 @@ describe('missing copies', () => {
     expect(lines).toEqual([])
   })
 
-  test('are not told of a node that was back soon', async () => {
+  test('are not logged if the node returns quickly', async () => {
     mesh = { ranges: ranges(0), stores: [] }
     warnings.event(member('away'))
     await pass(COPIES_MS)
@@ -120,7 +120,7 @@ describe('missing copies', () => {
   })
 })
 
-test('a mesh that takes no work after a while says so, with what is missing', async () => {
+test('a mesh that is slow to become ready logs the reason', async () => {
   missing = 'of 3 expected nodes 1 is here'
   warnings.lookForMesh()
   await pass(READY_MS)
@@ -130,7 +130,7 @@ test('a mesh that takes no work after a while says so, with what is missing', as
   expect(lines).toEqual(['The mesh is not ready yet, so calls are waiting: of 3 expected nodes 1 is here'])
 })
 
-test('refused nodes, a full disk and a dead engine are reported, the first of them once', () => {
+test('a rejected node is logged once, and a full disk and a stopped engine are logged too', () => {
   warnings.event({ type: 'refused', code: 'OTHER_MESH', line: 'a line' })
   warnings.event({ type: 'refused', code: 'OTHER_MESH', line: 'a line' })
   warnings.event({ type: 'store-full', full: true, freeBytes: 0 })

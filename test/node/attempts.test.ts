@@ -15,19 +15,19 @@ beforeEach(async () => {
 
 afterEach(() => bed.stop())
 
-/** From each attempt's start to the next. */
+/** Returns the intervals between the starts of a task's attempts. */
 function delaysOf(task: string): number[] {
   const starts = bed.startsOf(task)
   return starts.slice(1).map((at, i) => at - (starts[i] as number))
 }
 
-describe('an attempt that fails', () => {
+describe('a failed attempt', () => {
   test.each([
     ['fixed', { kind: 'fixed', base: '5s', max: 4 }, [5000, 5000, 5000]],
     ['exponential', { base: '1s', max: 5, jitter: false }, [1000, 2000, 4000, 8000]],
     ['bounded', { base: '1s', max: 5, maxDelay: '3s', jitter: false }, [1000, 2000, 3000, 3000]],
     ['immediate', { kind: 'immediate', max: 4 }, [0, 0, 0]],
-  ] as const)('is made again after the delays of its policy: %s', async (id, retry, delays) => {
+  ] as const)('is retried with the delays of the %s policy', async (id, retry, delays) => {
     const task = await bed.done(bed.node.schedule({ id, name: 'fails', retry }))
     await expect(bed.done(task.result(), 60_000)).rejects.toMatchObject({
       code: 'RUN_FAILED',
@@ -40,7 +40,7 @@ describe('an attempt that fails', () => {
     expect(bed.entered).toHaveLength(delays.length + 1)
   })
 
-  test('with jitter waits between nothing and the step, and not the same for all', async () => {
+  test('is retried after a random delay up to the backoff when jitter is on', async () => {
     const ids = Array.from({ length: 20 }, (_, i) => `t${i}`)
     const retry = { base: '10s', max: 2 } as const
     await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'fails', retry }))))
@@ -52,7 +52,7 @@ describe('an attempt that fails', () => {
     expect(Math.max(...delays) - Math.min(...delays)).toBeGreaterThan(5000)
   })
 
-  test('is found by the id of its run, and no other with it', async () => {
+  test('can be looked up by its run ID', async () => {
     const retry = { kind: 'fixed', base: '5s', max: 2 } as const
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry, every: '1m' }))
     await bed.until(130_000)
@@ -65,7 +65,7 @@ describe('an attempt that fails', () => {
     })
   })
 
-  test('shows when it will be made again, and why it failed', async () => {
+  test('reports its error and the time of the retry', async () => {
     const retries: Array<{ run: RunView; nextAt: number }> = []
     bed.node.on('retry', event => retries.push(event))
     await bed.clock.advanceBy(1)
@@ -84,7 +84,7 @@ describe('an attempt that fails', () => {
   test.each([
     ['NonRetryableError', new NonRetryableError('never')],
     ['retryable: false', Object.assign(new Error('never'), { retryable: false })],
-  ])('with %s is the last', async (_, error) => {
+  ])('with %s is not retried', async (_, error) => {
     bed.handle('gives-up', () => Promise.reject(error))
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'gives-up', retry: 5 }))
     await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'RUN_FAILED' })
@@ -105,8 +105,8 @@ describe('an attempt that fails', () => {
     expect((await bed.done(bed.node.task('a')))?.state).toBe('dead')
   })
 
-  test('and was lost with its process begins again when a worker stays, whenever others come and go before', async () => {
-    // Another process has the handler, and is lost at each step on the way to it.
+  test('that was lost with its process restarts on a stable worker after other workers disconnect', async () => {
+    // Another process has the handler. It disconnects at a different stage of the dispatch in each iteration.
     for (let ms = 0; ms < 1; ms += 0.1) {
       const own = new Bed()
       await own.start()
@@ -135,10 +135,10 @@ describe('an attempt that fails', () => {
     }
   })
 
-  describe('and was lost with its process waits for others that were', () => {
+  describe('that was lost with its process is retried separately from other lost attempts', () => {
     const LOST = ['a', 'b', 'c']
 
-    /** Three runs of 10 s were lost after one second; the handler has room for as many. */
+    /** Crashes a node one second into three 10 s runs. The handler's concurrency is 3. */
     async function lost(): Promise<Bed> {
       const own = new Bed({}, { concurrency: 3 })
       own.handle('work', run => (run.payload === undefined ? own.sleep(10_000) : undefined))
@@ -162,7 +162,7 @@ describe('an attempt that fails', () => {
       expect(syncCounts.map(count => count - (syncCounts[0] as number))).toEqual([0, 2, 4])
     })
 
-    test('and keeps no room from what is new', async () => {
+    test('and does not take slots from new runs', async () => {
       const own = await lost()
       await own.clock.advanceBy(10)
       const task = await own.done(own.node.schedule({ id: 'new', name: 'work', payload: 1 }))
@@ -173,7 +173,7 @@ describe('an attempt that fails', () => {
       await own.stop()
     })
 
-    test('also while the disk is full, and goes on when there is space', async () => {
+    test('and resumes after a full disk recovers', async () => {
       const own = await lost()
       await own.clock.advanceBy(10)
       own.disk.full(true)
@@ -187,7 +187,7 @@ describe('an attempt that fails', () => {
   })
 
   test.each([3, 10, false] as const)(
-    'and kills its process each time is set aside after two, whatever its policy says: %s',
+    'that crashes its process twice fails as poison, despite retry: %s',
     async retry => {
       bed.handle('kills', () => bed.sleep(60_000))
       await bed.done(bed.node.schedule({ id: 'a', name: 'kills', retry }))
@@ -203,7 +203,7 @@ describe('an attempt that fails', () => {
     },
   )
 
-  test('uses up none, however often its node is closed while it is under way', async () => {
+  test('does not count if a graceful shutdown interrupted it', async () => {
     bed.handle('slow', () => bed.sleep(5000))
     await bed.done(bed.node.schedule({ id: 'a', name: 'slow', retry: 2 }))
     for (let i = 0; i < 6; i++) {
@@ -216,8 +216,8 @@ describe('an attempt that fails', () => {
   })
 })
 
-describe('a handler that takes too long', () => {
-  test('is told to stop, and its attempt has failed; what it returns later is an event, not the result', async () => {
+describe('a handler timeout', () => {
+  test('aborts and fails the attempt, and a late result only emits late-end', async () => {
     const reasons: unknown[] = []
     bed.handle('slow', async run => {
       run.signal.addEventListener('abort', () => reasons.push(run.signal.reason))
@@ -243,7 +243,7 @@ describe('a handler that takes too long', () => {
     expect(run?.result).toBeUndefined()
   })
 
-  test('is tried again, and the late end of the first attempt does not touch the second', async () => {
+  test('causes a retry that the late result of the first attempt does not affect', async () => {
     bed.handle('slow', async run => {
       await bed.sleep(run.attempt === 1 ? 5000 : 4000)
       return run.attempt
@@ -254,7 +254,7 @@ describe('a handler that takes too long', () => {
     expect(bed.eventsOf('late-end')).toMatchObject([{ attempt: 1, ended: 'completed' }])
   })
 
-  test('a late end that failed says so', async () => {
+  test('reports a late failure in the late-end event', async () => {
     bed.handle('slow', async run => {
       await bed.sleep(3000)
       run.signal.throwIfAborted()
@@ -264,7 +264,7 @@ describe('a handler that takes too long', () => {
     expect(bed.eventsOf('late-end')).toMatchObject([{ ended: 'failed' }])
   })
 
-  test('the time in the queue does not count', async () => {
+  test('excludes the time in the queue', async () => {
     bed.node.handle('one-by-one', () => bed.sleep(800), { concurrency: 1 })
     await bed.clock.advanceBy(1)
     const tasks = await bed.done(
@@ -278,8 +278,8 @@ describe('a handler that takes too long', () => {
   })
 })
 
-describe('a worker that goes away', () => {
-  test('loses its attempts to another one, with the same key and the next number', async () => {
+describe('when a worker disconnects', () => {
+  test('another worker retries the run with the same key and the next attempt number', async () => {
     const keys: string[] = []
     const other = bed.attach({
       job: async run => {
@@ -299,7 +299,7 @@ describe('a worker that goes away', () => {
     expect(keys[0]?.split(' ')[0]).toBe(String(result).split(' ')[0])
   })
 
-  test('and nobody else who can: the node says so, and the run waits', async () => {
+  test('the run waits and no-worker is emitted if no other worker has the handler', async () => {
     const other = bed.attach({ job: () => bed.sleep(60_000) })
     await bed.clock.advanceBy(1)
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'job' }))

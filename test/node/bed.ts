@@ -1,6 +1,6 @@
 /**
- * The whole of a node in virtual time: the shipped engine and the shipped front door, joined by a channel in one
- * simulated process, over a simulated disk. Nothing here waits for real time; a disk call takes 0.2 ms, a frame 0.02.
+ * A complete node in virtual time. The real engine and the real API share a channel in one simulated process with a
+ * simulated disk. A disk call takes 0.2 ms, and a frame takes 0.02 ms.
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
@@ -19,10 +19,10 @@ import { Engine } from '../../src/engine/engine.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
 import { settledWithin } from '../support/settled.ts'
 
-/** A Wednesday, when the bed's clock begins. */
+/** The initial time of the virtual clock, a Wednesday. */
 export const BEGAN_AT = Date.UTC(2025, 0, 1)
 
-/** Segments so short that whatever lives for a moment goes to the index, and comes back from there; each change at once. */
+/** Options that write each change immediately to tiny journal segments, so that tasks quickly move to the index. */
 export const SHORT_SEGMENTS: Partial<EngineOptions> = {
   store: {
     ...DEFAULT_OPTIONS.store,
@@ -31,7 +31,7 @@ export const SHORT_SEGMENTS: Partial<EngineOptions> = {
   },
 }
 
-/** Of every time that a handler was entered. Instants are ms since BEGAN_AT. */
+/** One handler invocation. Times are in ms since BEGAN_AT. */
 export interface Entered {
   readonly task: string
   readonly name: string
@@ -66,7 +66,7 @@ export class Bed {
   readonly #handlers = new Map<string, Handler>()
   #process!: SimulatedProcess
 
-  /** `concurrency`: of each handler, in the process. */
+  /** `concurrency` applies to each handler in the process. */
   constructor(
     options: Partial<EngineOptions> = {},
     { seed = 'bed', concurrency = 100 }: { readonly seed?: string; readonly concurrency?: number } = {},
@@ -80,12 +80,12 @@ export class Bed {
     )
   }
 
-  /** Milliseconds since the bed's clock began. */
+  /** Milliseconds since BEGAN_AT. */
   get now(): number {
     return this.clock.now() - BEGAN_AT
   }
 
-  /** A handler, of this process and of those after it; it is noted when it is entered. */
+  /** Registers a handler that survives restarts, and records its invocations. */
   handle(name: string, handler: Handler = () => undefined): void {
     const noting = (run: Run): unknown => {
       this.entered.push({
@@ -103,7 +103,7 @@ export class Bed {
     if (this.isUp) this.node.handle(name, noting)
   }
 
-  /** Of a task: when each of its attempts entered the handler. */
+  /** Returns the start time of each attempt of a task. */
   startsOf(task: string): number[] {
     return this.entered.filter(each => each.task === task).map(each => each.at)
   }
@@ -112,7 +112,7 @@ export class Bed {
     return this.events.filter((each): each is Extract<EngineEvent, { type: T }> => each.type === type)
   }
 
-  /** A process starts, with an engine and a node in it. */
+  /** Starts a simulated process with an engine and a node. */
   async start(): Promise<void> {
     expect(this.isUp).toBe(false)
     this.#process = new SimulatedProcess(this.clock, new Trace(this.clock, {}))
@@ -127,7 +127,7 @@ export class Bed {
     await this.clock.advanceBy(1)
   }
 
-  /** One more client of the engine; `cut` closes its channel, as the end of its process would. */
+  /** Attaches another client to the engine. `cut` closes its channel, as a process exit would. */
   attach(handlers: Readonly<Record<string, Handler>> = {}): { node: Node; cut: () => void } {
     const frames = { clock: this.clock, random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) } }
     const [theirs, ours] = channelPair(frames, this.#process, this.#process)
@@ -145,30 +145,30 @@ export class Bed {
     return { node: node as unknown as Node, cut: () => ours.cut() }
   }
 
-  /** What the promise gives, after the virtual time that it takes. */
+  /** Advances virtual time until the promise settles. */
   done<T>(promise: Promise<T>, limitMs = 1000): Promise<T> {
     return settledWithin(this.clock, promise, limitMs)
   }
 
-  /** Time goes on to an instant, ms since BEGAN_AT. */
+  /** Advances the clock to `at`, in ms since BEGAN_AT. */
   async until(at: number): Promise<void> {
     expect(at).toBeGreaterThanOrEqual(this.now)
     await this.clock.advanceBy(at - this.now)
   }
 
-  /** For handlers: resolves after so much virtual time, unless the process has died by then. */
+  /** Sleeps in virtual time, for use in handlers. Never resolves if the process dies first. */
   sleep(ms: number): Promise<void> {
     return new Promise(resolve => this.#process.clock.setTimer(ms, resolve))
   }
 
-  /** The process is killed; by default the power goes too. Nothing of it is heard of again. */
+  /** Kills the process. By default, this also simulates a power failure. */
   crash(options: CrashOptions = {}): void {
     this.#process.die()
     this.disk.crash(options)
     this.isUp = false
   }
 
-  /** An orderly end. */
+  /** Shuts the node down gracefully. */
   async stop({ graceMs = 0 }: { readonly graceMs?: number } = {}): Promise<void> {
     if (!this.isUp) return
     await this.done(this.node.close({ graceMs }), graceMs + 1000)
@@ -176,7 +176,7 @@ export class Bed {
     this.isUp = false
   }
 
-  /** Nobody is there for so long. */
+  /** Stops the node and restarts it after `ms`. */
   async away(ms: number): Promise<void> {
     await this.stop()
     await this.clock.advanceBy(ms)
@@ -184,7 +184,7 @@ export class Bed {
   }
 }
 
-/** There is no thread: for the node it has always ended. */
+/** A placeholder for the engine thread, which the node sees as already exited. */
 const ENDED_THREAD = { threadId: -1, once: () => undefined } as unknown as Thread
 
 export async function listed<T>(items: AsyncIterable<T>): Promise<T[]> {

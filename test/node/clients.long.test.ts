@@ -1,4 +1,4 @@
-/** Clients of meshes over real connections on this machine's loopback: what a user of createClient meets. Its options: test/api. */
+/** Tests createClient() over real loopback connections. Its options are tested in test/api. */
 
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import {
@@ -26,19 +26,19 @@ async function open(options: CreateClientOptions<Handlers>): Promise<Client> {
 
 const addressesOf = (nodes: readonly Made[]): string[] => nodes.map(({ address }) => address)
 
-/** The node that takes the client's calls. */
+/** Returns the node that receives the client's calls. */
 async function gatewayOf(client: Client, nodes: readonly Made[]): Promise<Made> {
   const { store } = await client.status()
   for (const made of nodes) if ((await made.node.status()).store === store) return made
   throw new Error('the client is connected to none of them')
 }
 
-/** Of twelve tasks, one of three nodes would have none at each fortieth start. */
+/** With only 12 tasks, one of three nodes would own none in about 1 of 40 test runs. */
 const COUNT = 60
 
 const idsOf = (prefix: string): string[] => Array.from({ length: COUNT }, (_, i) => `${prefix}-${i}`)
 
-/** Enough of them that each node owns some. */
+/** Schedules enough tasks that each node owns some. */
 function schedule(client: Client, prefix: string, name: string, after = 0): Promise<Task[]> {
   return client.schedule(idsOf(prefix).map(id => ({ id, name, after })))
 }
@@ -49,7 +49,7 @@ const resultsOf = (tasks: readonly Task[]): Promise<unknown[]> =>
 describe('a client of three nodes', () => {
   const mesh = new SharedMesh()
 
-  test('asks one of them, and has what all of them do', async () => {
+  test('reaches the tasks of all nodes through one node', async () => {
     const [first] = mesh.nodes
     const client = await open({ join: [first.address] })
     const tasks = await schedule(client, 'node', 'work')
@@ -60,11 +60,11 @@ describe('a client of three nodes', () => {
     await schedule(client, 'late', 'work', 3_600_000)
     expect((await listOf(client.tasks())).map(({ id }) => id).toSorted()).toEqual(idsOf('late').toSorted())
     for (const id of idsOf('late')) expect(await client.cancel(id)).toBe(true)
-    // It is none of them.
+    // The client does not count as a member.
     expect(await liveOf(first)).toBe(3)
   })
 
-  test('runs the tasks of all of them, if no node has the handler', async () => {
+  test('runs the tasks of all nodes if no node has the handler', async () => {
     const ran: string[] = []
     const here = (run: Run<unknown>): string => {
       ran.push(run.taskId)
@@ -75,10 +75,10 @@ describe('a client of three nodes', () => {
     expect(ran.toSorted()).toEqual(idsOf('client').toSorted())
   })
 
-  test('goes on at another one when that to which it is connected stops, and is told of it', async () => {
+  test('fails over to another node when its gateway stops, and receives events', async () => {
     const [first, ...rest] = mesh.nodes
     const there = (): string => 'client'
-    // Of the others it learns from the one that it was given.
+    // The client discovers the other nodes through the first.
     const client = await open({ join: [first.address], handlers: { there } })
     const runs: string[] = []
     client.on('run', ({ run }) => runs.push(run.state))
@@ -98,7 +98,7 @@ describe('a client of three nodes', () => {
 })
 
 describe('a client of one node', () => {
-  test('waits for a result over a restart of the node', async () => {
+  test('keeps waiting for a result across a node restart', async () => {
     const node = await all.start({ name: 'a' })
     const client = await open({ join: [node.address] })
     const task = await client.schedule({ name: 'work', after: 2000 })
@@ -108,7 +108,7 @@ describe('a client of one node', () => {
     expect(await result).toBe('a')
   })
 
-  test('joins with a token instead of a secret, which is used up then', async () => {
+  test('joins with a single-use token instead of a secret', async () => {
     const node = await all.start({ name: 'a' })
     const token = await node.node.token()
     const client = all.add(await createClient({ join: [token] }))
@@ -120,14 +120,14 @@ describe('a client of one node', () => {
     })
   })
 
-  test('makes a token, with which another comes in', async () => {
+  test('creates a join token for another client', async () => {
     const node = await all.start({ name: 'a' })
     const client = await open({ join: [node.address] })
     const other = all.add(await createClient({ join: [await client.token({ ttl: '1m' })] }))
     expect((await other.status()).store).toBe((await node.node.status()).store)
   })
 
-  test('that has another secret, or belongs to another mesh, is told so', async () => {
+  test('gets a specific error for a wrong secret or mesh name', async () => {
     const { address, refusals } = await all.start({ name: 'a' })
     const secret = open({ join: [address], mesh: { secret: 'what nobody else knows' } })
     await expect(secret).rejects.toMatchObject({

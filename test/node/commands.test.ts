@@ -27,7 +27,7 @@ describe.each([
 
   afterEach(() => bed.stop())
 
-  test('calls of one turn about one task are carried out in their order', async () => {
+  test('calls for one task in the same turn execute in order', async () => {
     const { node } = bed
     await bed.done(node.schedule({ id: 'a', name: 'quick', after: '10s' }))
     await bed.clock.advanceBy(5)
@@ -51,7 +51,7 @@ describe.each([
   })
 
   describe('cancel', () => {
-    test('of a waiting task: it never starts, and whoever waits for it is told', async () => {
+    test('prevents a waiting task from starting, and rejects result()', async () => {
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '10s' }))
       const told = expect(task.result()).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
       await bed.clock.advanceBy(5)
@@ -62,7 +62,7 @@ describe.each([
       expect(await bed.done(bed.node.task('a'))).toBeNull()
     })
 
-    test('of a running task: the handler is aborted, and what it returns is an event', async () => {
+    test('aborts a running handler, whose late result only emits late-end', async () => {
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'long' }))
       await bed.clock.advanceBy(100)
       expect(await bed.done(bed.node.cancel('a'))).toBe(true)
@@ -76,7 +76,7 @@ describe.each([
       expect(await bed.done(bed.node.runs('a'))).toMatchObject([{ state: 'cancelled' }])
     })
 
-    test('is told to who listens when it is on the disk, and not before', async () => {
+    test('emits its event only after the disk sync', async () => {
       let syncsWhenTold: number | undefined
       bed.node.on('run', () => {
         syncsWhenTold = bed.disk.syncCount
@@ -88,7 +88,7 @@ describe.each([
       expect(syncsWhenTold).toBe(syncs + 1)
     })
 
-    test('is kept across a crash', async () => {
+    test('survives a crash', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '10s' }))
       await bed.done(bed.node.cancel('a'))
       bed.crash()
@@ -111,14 +111,14 @@ describe.each([
       expect(bed.startsOf('a')).toEqual([2000, 4000])
     })
 
-    test('of what has ended is false, of what never was NOT_FOUND', async () => {
+    test('returns false for a finished task, and rejects with NOT_FOUND for an unknown task', async () => {
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick' }))
       await bed.done(task.result())
       expect(await bed.done(bed.node.cancel('a'))).toBe(false)
       await expect(bed.done(bed.node.cancel('b'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
     })
 
-    test('of a dead task takes it off the list of the dead', async () => {
+    test('removes a dead task from the dead list', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry: false }))
       await bed.clock.advanceBy(50)
       expect(await bed.done(listed(bed.node.tasks({ state: 'dead' })))).toMatchObject([{ id: 'a' }])
@@ -127,7 +127,7 @@ describe.each([
       await expect(bed.done(bed.node.retry('a'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
     })
 
-    test('of a dead task is still known after a crash, and so is its life', async () => {
+    test('of a dead task survives a crash, and reusing the ID starts a new generation', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry: false }))
       await bed.clock.advanceBy(50)
       expect(await bed.done(bed.node.cancel('a'))).toBe(true)
@@ -141,7 +141,7 @@ describe.each([
       expect((await bed.done(bed.node.runs('a')))[0]?.id).toContain('~')
     })
 
-    test('makes room for a new life of the id, whose runs have other keys', async () => {
+    test('frees the ID for a new generation with different idempotency keys', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'long', at: BEGAN_AT + 1000 }))
       await bed.until(1500)
       await bed.done(bed.node.cancel('a'))
@@ -153,7 +153,7 @@ describe.each([
   })
 
   describe('pause and resume', () => {
-    test('passes over what was due meanwhile', async () => {
+    test('skip the occurrences that were due during the pause', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s' }))
       await bed.until(2500)
       await bed.done(bed.node.pause('a'))
@@ -166,7 +166,7 @@ describe.each([
       expect(bed.eventsOf('missed')).toEqual([])
     })
 
-    test('lets runs under way go on', async () => {
+    test('let active runs finish', async () => {
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'long', every: '10s' }))
       await bed.until(10_100)
       const result = task.result()
@@ -176,7 +176,7 @@ describe.each([
       expect(bed.startsOf('a')).toEqual([10_000])
     })
 
-    test('is kept across a crash, and a long time away', async () => {
+    test('work across a crash and a long downtime', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1m' }))
       await bed.done(bed.node.pause('a'))
       bed.crash()
@@ -190,7 +190,7 @@ describe.each([
       expect(bed.entered).toHaveLength(1)
     })
 
-    test('a one-shot whose instant has passed fires at resume', async () => {
+    test('run an overdue one-off task on resume', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '1s' }))
       await bed.done(bed.node.pause('a'))
       await bed.until(5000)
@@ -201,7 +201,7 @@ describe.each([
       expect(bed.startsOf('a')[0]).toBeCloseTo(5000, -1)
     })
 
-    test('of what has nothing ahead is a conflict', async () => {
+    test('reject with CONFLICT if the task has no future occurrence', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'long' }))
       await bed.clock.advanceBy(100)
       await expect(bed.done(bed.node.pause('a'))).rejects.toMatchObject({ code: 'CONFLICT' })
@@ -241,7 +241,7 @@ describe.each([
       expect(new Set(bed.entered.map(each => each.key))).toEqual(new Set(runs))
     })
 
-    test('that was acknowledged happens, also after a crash', async () => {
+    test('survives a crash once acknowledged', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'late', every: '1h' }))
       const run = await bed.done(bed.node.trigger('a'))
       bed.crash()
@@ -251,7 +251,7 @@ describe.each([
       expect(bed.entered.map(each => each.key)).toEqual([run])
     })
 
-    test('of what never was, or has ended, is NOT_FOUND', async () => {
+    test('rejects with NOT_FOUND for an unknown or finished task', async () => {
       await expect(bed.done(bed.node.trigger('a'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick' }))
       await bed.done(task.result())
@@ -259,8 +259,8 @@ describe.each([
     })
   })
 
-  describe('retry of a dead task', () => {
-    test('drives the run again with a fresh budget, under the same key', async () => {
+  describe('manual retry', () => {
+    test('restarts the run with new attempts and the same idempotency key', async () => {
       const retry = { kind: 'fixed', base: '1s', max: 2 } as const
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry }))
       await expect(bed.done(task.result(), 5000)).rejects.toMatchObject({ code: 'RUN_FAILED' })
@@ -277,7 +277,7 @@ describe.each([
       expect((await bed.done(bed.node.status())).tasks.dead).toBe(0)
     })
 
-    test('gives every drive all of its attempts, and delays that start anew', async () => {
+    test('resets the attempt budget and the backoff each time', async () => {
       bed.handle('fails', run => {
         if (run.attempt === 1) throw new NonRetryableError('not this time')
         throw new Error('no luck')
@@ -289,7 +289,7 @@ describe.each([
       for (const attempts of [4, 7]) {
         await bed.done(bed.node.retry('a'))
         await bed.clock.advanceBy(1500)
-        // The count is kept, by whatever way the run comes back into memory.
+        // The attempt count survives reloading the run from disk.
         bed.crash()
         await bed.start()
         await bed.clock.advanceBy(60_000)
@@ -303,7 +303,7 @@ describe.each([
       }
     })
 
-    test('of a dead task knows of the same run before and after a restart: the last', async () => {
+    test('sees the same runs of a dead task before and after a restart', async () => {
       await bed.done(bed.node.schedule({ id: 'a', name: 'fails', every: '1s', max: 2, retry: false }))
       await bed.until(1500)
       const first = (await bed.done(bed.node.runs('a')))[0]
@@ -338,7 +338,7 @@ describe.each([
       ])
     })
 
-    test('of a recurring task drives its latest failed run, or the one that is named', async () => {
+    test('of a recurring task restarts the latest failed run or the specified run', async () => {
       const task = { id: 'a', name: 'fails', every: '10s', retry: false } as const
       await bed.done(bed.node.schedule(task))
       await bed.until(21_000)
@@ -354,7 +354,7 @@ describe.each([
       ])
     })
 
-    test('of a recurring task drives any failed run that the history has, once', async () => {
+    test('of a recurring task restarts any failed run in the history, but only once', async () => {
       const task = { id: 'a', name: 'fails', every: '10s', retry: false } as const
       await bed.done(bed.node.schedule(task))
       await bed.until(400_000)
@@ -369,7 +369,7 @@ describe.each([
       await expect(bed.done(bed.node.retry('a@1'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
     })
 
-    test('of what has not failed is refused', async () => {
+    test('is rejected for a run that has not failed', async () => {
       const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick' }))
       await bed.done(task.result())
       await expect(bed.done(bed.node.retry('a'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
@@ -384,7 +384,7 @@ describe.each([
   })
 })
 
-test('a run by hand that waits for room begins, though its task is paused meanwhile', async () => {
+test('a triggered run that waits for queue capacity starts even if its task is then paused', async () => {
   const bed = new Bed({ dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 } }, { concurrency: 1 })
   bed.handle('work', () => bed.sleep(100))
   await bed.start()

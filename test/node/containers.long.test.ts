@@ -1,4 +1,7 @@
-/** Handlers in containers: real ones by runc, and the command lines of docker and podman, which a program on the PATH notes down. */
+/**
+ * Tests container handlers with real runc containers. A fake executable on the PATH records the docker and podman
+ * command lines.
+ */
 
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -38,7 +41,7 @@ interface Listed {
   readonly bundle: string
 }
 
-/** The containers that runc knows, of this test. */
+/** Lists the runc containers of this test. */
 function containers(): readonly Listed[] {
   const all = JSON.parse(
     execFileSync('runc', ['list', '--format=json'], { encoding: 'utf8', stdio: 'pipe' }),
@@ -66,7 +69,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
       }),
     )
 
-  test('reads the payload, writes the result, logs on stderr, and knows its run', async () => {
+  test('reads the payload, writes the result, logs to stderr and receives run variables', async () => {
     await add('shout', 'echo "$GREETING, $CARILLON_RUN $CARILLON_ATTEMPT" >&2; tr a-z A-Z', {
       env: { GREETING: 'hello' },
     })
@@ -83,7 +86,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
     expect(containers()).toEqual([])
   })
 
-  test('fails by its exit code, and for good if that says so', async () => {
+  test('fails on a non-zero exit code, and permanently on code 65', async () => {
     await add('fail', 'echo first >&2; echo no such customer >&2; exit 3')
     await add('refuse', 'echo not a number >&2; exit 65')
     expect((await ran('fail')).error?.message).toBe('The container exited with code 3: no such customer')
@@ -94,7 +97,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
     ])
   })
 
-  test('is ended at a timeout and a cancel, politely first', async () => {
+  test('is stopped on timeout or cancel, even if it ignores SIGTERM', async () => {
     await add('polite', 'trap "echo bye >&2; exit 0" TERM; echo ready >&2; while :; do sleep 0.05; done')
     await add('deaf', 'trap "" TERM; echo ready >&2; while :; do sleep 0.05; done', { grace: 200 })
     for (const name of ['polite', 'deaf']) {
@@ -108,7 +111,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
     await eventually(() => containers().length === 0 && !existsSync(container.bundle), 'nothing is left')
   })
 
-  test('can have no more memory than it was given, and no network', async () => {
+  test('has a memory limit and no network', async () => {
     await add('fill', 'head -c 200m /dev/zero | tail', { memoryMb: 32 })
     await add('look', 'cat /proc/net/dev', { cpus: 0.5 })
     const { state } = await ran('fill')
@@ -117,7 +120,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
     expect(String(result).match(/^ *\w+:/gm)).toEqual(['    lo:'])
   })
 
-  test('ends with the process of its node, however that ends', async () => {
+  test('is removed when the node process is killed', async () => {
     const program = `
       const { createNode, handlerAt } = await import(${JSON.stringify(new URL('../../src/index.ts', import.meta.url))})
       const options = { run: 'container', runtime: 'runc', command: ['/bin/sleep', '600'] }
@@ -135,7 +138,7 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
 describe('docker and podman', () => {
   const calls = (): string[] => readFileSync(join(folder, 'calls'), 'utf8').trim().split('\n')
 
-  /** Notes each call, and does what the image is called. */
+  /** A fake runtime that records each call. The image name selects its behaviour. */
   const FAKE = `#!/bin/sh
 case $1 in --version) exit 0 ;; esac
 echo "\${0##*/} $*" >>"$FAKE_CALLS"
@@ -192,7 +195,7 @@ esac
   })
 
   test.each(['docker', 'podman'] as const)(
-    '%s gets the variables of the program for that alone',
+    '%s passes env to the container without applying it to the runtime command',
     async runtime => {
       const env = {
         PATH: '/opt/draw/bin',
@@ -228,7 +231,7 @@ esac
     expect((await ran('big')).error?.message).toMatch(/code 137 .*exceeding its memory limit of 64 MB/)
   })
 
-  test('are not left at an image that they still fetch when the run is over', async () => {
+  test('are stopped if the run times out while they pull the image', async () => {
     await node.handle('long', handlerAt('long-image', { run: 'container' }))
     expect((await ran('long', { timeout: 300 })).error?.code).toBe('TIMEOUT')
     await eventually(
@@ -240,7 +243,7 @@ esac
     )
   })
 
-  test('are refused with options that they do not have, and where they are not installed', async () => {
+  test('reject unsupported options and a missing installation', async () => {
     const refused = (at: unknown, options: object, field: string): void =>
       expect(() => handlerAt(at as string, { run: 'container', ...options } as never)).toThrow(
         expect.objectContaining({ code: 'INVALID', field }),

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
 
-/** Whose directory it is. The waits of five seconds are real, so these tests run side by side. */
+/** Tests data directory locking. The 5 s waits use real time, so the tests run concurrently. */
 
 let parent: string
 const children: ChildProcess[] = []
@@ -22,7 +22,7 @@ afterAll(async () => {
 
 const source = new URL('../../src/index.ts', import.meta.url).href
 
-/** A process with a node of its own; resolves when it says that it is ready. */
+/** Starts a node in another process, and resolves when it is ready. */
 async function otherProcess(script: string): Promise<ChildProcess> {
   const text = `import { createNode } from ${JSON.stringify(source)}\n${script}`
   const child = spawn(process.execPath, ['--input-type=module', '-e', text], {
@@ -40,7 +40,7 @@ console.log('ready')`
 }
 
 describe.concurrent('a data directory', () => {
-  test('that this process has open is refused after five seconds, and the first node goes on', async () => {
+  test('locked by this process is rejected after 5 s without disturbing the first node', async () => {
     const dataDir = join(parent, 'same-process')
     const first = await createNode({ dataDir })
     const from = performance.now()
@@ -53,7 +53,7 @@ describe.concurrent('a data directory', () => {
     await first.close()
   })
 
-  test('that another process has open is refused, and the error says which', async () => {
+  test('locked by another process is rejected with its PID', async () => {
     const dataDir = join(parent, 'other-process')
     const child = await otherProcess(holding(dataDir))
     const second = createNode({ dataDir })
@@ -66,7 +66,7 @@ describe.concurrent('a data directory', () => {
     ['is killed', 'SIGKILL'],
     ['ends in an orderly way', 'SIGTERM'],
   ] as const)(
-    'whose process %s meanwhile is waited for, and has all that was acknowledged',
+    'opens with all acknowledged tasks if the locking process %s during the wait',
     async (_, signal) => {
       const dataDir = join(parent, `dying-${signal}`)
       const child = await otherProcess(holding(dataDir))
@@ -80,7 +80,7 @@ describe.concurrent('a data directory', () => {
     },
   )
 
-  test('of a format that is not known is refused, and stays as it is', async () => {
+  test('with an unknown format is rejected and left unchanged', async () => {
     const dataDir = join(parent, 'newer')
     await mkdir(dataDir)
     const text = '{"format":99,"product":"carillon"}\n'
@@ -94,7 +94,7 @@ describe.concurrent('a data directory', () => {
     expect(await readFile(join(dataDir, 'FORMAT'), 'utf8')).toBe(text)
   })
 
-  test("with other people's files is refused, and so is a file", async () => {
+  test('is rejected if it contains unrelated files or is a file', async () => {
     const dataDir = join(parent, 'foreign')
     await mkdir(dataDir)
     await writeFile(join(dataDir, 'thesis.txt'), 'ten years of work')
@@ -104,7 +104,7 @@ describe.concurrent('a data directory', () => {
     await expect(file).rejects.toMatchObject({ code: 'INVALID' })
   })
 
-  test('can be closed and opened again and again', async () => {
+  test('can be closed and reopened repeatedly', async () => {
     const dataDir = join(parent, 'again')
     const boots: number[] = []
     for (let i = 0; i < 3; i++) {
@@ -115,7 +115,7 @@ describe.concurrent('a data directory', () => {
     expect(boots).toEqual([1, 2, 3])
   })
 
-  test('lets a process that closed its node come to its end by itself', async () => {
+  test('does not keep the process alive after close()', async () => {
     const dataDir = join(parent, 'ends')
     const child = await otherProcess(`const node = await createNode({ dataDir: ${JSON.stringify(dataDir)},
   handlers: { quick: () => 'done' } })

@@ -1,4 +1,4 @@
-/** A dump that is tried out elsewhere leaves the nodes of the original alone. */
+/** A restored database dump must not affect the nodes of the original database. */
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { createNode, type Node } from '../../src/index.ts'
@@ -17,7 +17,7 @@ test.runIf(hasPostgres).for([
   ['that the database has', undefined],
   ['that was given to all', 'a secret of the whole company'],
 ] as const)(
-  'a restored copy of a database has a mesh of its own, with the same tasks, by a secret %s',
+  'a restored database copy forms a separate mesh with the same tasks, using a secret %s',
   {
     concurrent: true,
   },
@@ -59,7 +59,7 @@ test.runIf(hasPostgres).for([
 )
 
 test.runIf(hasPostgres)(
-  'a database that has moved under its nodes lets new ones join them',
+  'new nodes can join after the database has moved under running nodes',
   {
     concurrent: true,
   },
@@ -72,7 +72,7 @@ test.runIf(hasPostgres)(
     }
     const first = await start()
     await first.ready()
-    // As after a new major version of the server.
+    // Simulate a major version upgrade of the server.
     server.sql(`update carillon.mesh set access = access || '{"home":"elsewhere"}'`, store.split('/').at(-1))
     const second = await start()
     const live = async (node: Node) =>

@@ -1,4 +1,4 @@
-/** Nodes with one database and no address: they find each other there. Real processes, each with the same options. */
+/** Real processes with identical options and no join addresses discover each other through a shared database. */
 
 import { afterAll, beforeAll, describe, expect, test as plainTest } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
@@ -9,17 +9,17 @@ import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
 
-/** What founders write once they have a mesh (src/protocols/membership/persistence.ts). */
+/** Matches the mesh ID that nodes store after bootstrap (src/protocols/membership/persistence.ts). */
 const MESH_ID = /"meshId":"([0-9a-f]+)"/g
 
 interface Bed {
   /** The URL of an empty database. */
   readonly database: () => string
-  /** The process that holds the first place. */
+  /** Returns the process that holds the first slot. */
   readonly founder: (store: string) => string
-  /** What each store knows of its mesh. */
+  /** Returns the stored mesh metadata of each member. */
   readonly meshes: (store: string) => string
-  /** Lets the first place be held by a node of another machine, where nobody can be dialled, for so long. */
+  /** Leases the first slot for `ms` to an unreachable node on another machine. */
   readonly hold: (store: string, ms: number) => void
   readonly holders: (store: string) => number
   readonly addresses: (store: string) => string
@@ -77,11 +77,11 @@ async function liveIn(node: Pick<Node, 'status'>): Promise<number> {
 
 type Start = (store: string, options?: object) => NodeProcess
 
-/** The tests that have processes take turns in so many lanes: more would take the cores from other files. */
+/** Limits how many tests run processes concurrently, to leave CPU for other test files. */
 const lanes = Array.from({ length: 3 }, (_, lane) => Promise.resolve(lane))
 let entering: Promise<unknown> = Promise.resolve()
 
-/** Resolves, once a lane is free, to what frees it again. */
+/** Waits for a free lane, and returns a function that releases it. */
 function enter(): Promise<() => void> {
   const entered = entering.then(async () => {
     const lane = await Promise.race(lanes)
@@ -93,7 +93,7 @@ function enter(): Promise<() => void> {
   return entered
 }
 
-/** `start`: a node as a process, until the test ends. */
+/** The `start` fixture runs a node process until the test ends. */
 const test = plainTest.extend<{ start: Start }>({
   start: async ({ task: _ }, use) => {
     const leave = await enter()
@@ -111,7 +111,7 @@ const test = plainTest.extend<{ start: Start }>({
 describe.concurrent.each([
   ['PostgreSQL', hasPostgres, postgres],
   ['Redis', hasRedis, redis],
-])('nodes with one database of %s', { timeout: 400_000 }, (_, isInstalled, makeBed) => {
+])('nodes that share a %s database', { timeout: 400_000 }, (_, isInstalled, makeBed) => {
   let bed: Bed
 
   beforeAll(async () => {
@@ -120,7 +120,7 @@ describe.concurrent.each([
 
   afterAll(() => bed?.stop())
 
-  /** Each sees all of them, in one mesh; and at most `standIns` more, in the places of dead ones. */
+  /** Waits until all nodes see each other in one mesh. Allows up to `standIns` failover engines for dead nodes. */
   async function areOne(nodes: readonly NodeProcess[], standIns = 0): Promise<string> {
     const seesAll = ({ said: { liveStores = [] } }: NodeProcess): boolean =>
       liveStores.length <= nodes.length + standIns &&
@@ -143,7 +143,7 @@ describe.concurrent.each([
   }
 
   test.runIf(isInstalled)(
-    'are one mesh when they start at the same moment, and the same one after a restart of all',
+    'form one mesh when started concurrently, and keep it after a full restart',
     async ({ start }) => {
       const store = bed.database()
       const nodes = Array.from({ length: 4 }, () => start(store))
@@ -157,27 +157,24 @@ describe.concurrent.each([
     },
   )
 
-  test.runIf(isInstalled)(
-    'found one mesh without a founder that is killed, whenever that is',
-    async ({ start }) => {
-      for (const afterMs of [0, 300, 1000]) {
-        const store = bed.database()
-        const nodes = Array.from({ length: 3 }, () => start(store))
-        await eventually(() => bed.founder(store) !== '', 'one has the first place')
-        await new Promise(resolve => setTimeout(resolve, afterMs))
-        const founder = nodes.find(({ child }) => String(child.pid) === bed.founder(store))
-        founder?.kill()
-        await areOne(
-          nodes.filter(node => node !== founder),
-          1,
-        )
-        expect(meshesIn(store), `killed after ${afterMs} ms`).toBe(1)
-        for (const node of nodes) node.kill()
-      }
-    },
-  )
+  test.runIf(isInstalled)('form one mesh even if the bootstrapping node is killed', async ({ start }) => {
+    for (const afterMs of [0, 300, 1000]) {
+      const store = bed.database()
+      const nodes = Array.from({ length: 3 }, () => start(store))
+      await eventually(() => bed.founder(store) !== '', 'one has the first place')
+      await new Promise(resolve => setTimeout(resolve, afterMs))
+      const founder = nodes.find(({ child }) => String(child.pid) === bed.founder(store))
+      founder?.kill()
+      await areOne(
+        nodes.filter(node => node !== founder),
+        1,
+      )
+      expect(meshesIn(store), `killed after ${afterMs} ms`).toBe(1)
+      for (const node of nodes) node.kill()
+    }
+  })
 
-  test.runIf(isInstalled)('let a new process go on as a dead one, under its id', async ({ start }) => {
+  test.runIf(isInstalled)('give the member ID of a dead node to a new process', async ({ start }) => {
     const store = bed.database()
     const nodes = [start(store), start(store), start(store)]
     await areOne(nodes)
@@ -189,13 +186,13 @@ describe.concurrent.each([
   })
 
   test.runIf(isInstalled)(
-    'go on as the last member if that dies before it has let them in',
+    'take over from the last member if it dies before admitting them',
     async ({ start }) => {
       const store = bed.database()
       const founder = start(store)
       await areOne([founder])
       founder.kill()
-      // Its lease is renewed as if it lived on another machine, where nobody can be dialled.
+      // Renew the lease as if the node were alive on an unreachable machine.
       bed.hold(store, 60_000)
       const next = start(store)
       const isWaiting = (): boolean => {
@@ -209,7 +206,7 @@ describe.concurrent.each([
     },
   )
 
-  test.runIf(isInstalled)('are told why there is no mesh where a node is alone', async () => {
+  test.runIf(isInstalled)('fail with STORE_LOCKED if a standalone node uses the database', async () => {
     const store = bed.database()
     const alone = await createNode({ store })
     await expect(createNode({ store, listen: '127.0.0.1:0' })).rejects.toMatchObject({
@@ -219,7 +216,7 @@ describe.concurrent.each([
     await alone.close()
   })
 
-  test.runIf(isInstalled)('tell where they can be dialled, until they are closed', async () => {
+  test.runIf(isInstalled)('publish their addresses until they close', async () => {
     const store = bed.database()
     const node = await createNode({ store, listen: '127.0.0.1:0', advertise: 'node-1.example:7400' })
     expect(bed.addresses(store)).toBe('["node-1.example:7400"]')
@@ -227,38 +224,35 @@ describe.concurrent.each([
     expect(bed.addresses(store)).toBe('')
   })
 
-  test.runIf(isInstalled)(
-    'found one mesh where some are told to join and others not, whichever comes first',
-    async ({ start }) => {
-      const mesh = { secret: 'the secret of all of them' }
-      const [first, second] = [await freePort(), await freePort()]
-      const ofTwo = { slots: 4, join: [`127.0.0.1:${first}`, `127.0.0.1:${second}`] }
-      const options = [
-        { ...ofTwo, listen: `127.0.0.1:${first}`, mesh: { ...mesh, expect: 2 } },
-        { ...ofTwo, listen: `127.0.0.1:${second}`, mesh: { ...mesh, expect: 2 } },
-        { mesh },
-        { mesh, join: [`127.0.0.1:${first}`] },
-      ]
-      const ways = [
-        { order: options, afterMs: 0 },
-        { order: options.toReversed(), afterMs: 1500 },
-      ]
-      for (const { order, afterMs } of ways) {
-        const store = bed.database()
-        const nodes: NodeProcess[] = []
-        for (const each of order) {
-          nodes.push(start(store, each))
-          await new Promise(resolve => setTimeout(resolve, afterMs))
-        }
-        await areOne(nodes)
-        expect(meshesIn(store)).toBe(1)
-        for (const node of nodes) node.kill()
+  test.runIf(isInstalled)('form one mesh in any start order if only some set join', async ({ start }) => {
+    const mesh = { secret: 'the secret of all of them' }
+    const [first, second] = [await freePort(), await freePort()]
+    const ofTwo = { slots: 4, join: [`127.0.0.1:${first}`, `127.0.0.1:${second}`] }
+    const options = [
+      { ...ofTwo, listen: `127.0.0.1:${first}`, mesh: { ...mesh, expect: 2 } },
+      { ...ofTwo, listen: `127.0.0.1:${second}`, mesh: { ...mesh, expect: 2 } },
+      { mesh },
+      { mesh, join: [`127.0.0.1:${first}`] },
+    ]
+    const ways = [
+      { order: options, afterMs: 0 },
+      { order: options.toReversed(), afterMs: 1500 },
+    ]
+    for (const { order, afterMs } of ways) {
+      const store = bed.database()
+      const nodes: NodeProcess[] = []
+      for (const each of order) {
+        nodes.push(start(store, each))
+        await new Promise(resolve => setTimeout(resolve, afterMs))
       }
-    },
-  )
+      await areOne(nodes)
+      expect(meshesIn(store)).toBe(1)
+      for (const node of nodes) node.kill()
+    }
+  })
 
   test.runIf(isInstalled)(
-    'share the work through the database alone where they have no addresses',
+    'share work through the database when they have no addresses',
     async ({ start, onTestFinished }) => {
       const store = bed.database()
       const listen = 'database'
@@ -268,7 +262,7 @@ describe.concurrent.each([
       onTestFinished(() => node.close())
       await eventually(async () => (await liveIn(node)) === 3, 'they are one mesh', 60_000)
       expect(meshesIn(store)).toBe(1)
-      // Each node owns some of them, and only this one has the handler.
+      // Each node owns some tasks, but only this node has the handler.
       const tasks = await node.schedule(
         Array.from({ length: 60 }, (_, payload) => ({ name: 'work', payload })),
       )
@@ -281,7 +275,7 @@ describe.concurrent.each([
         payload,
       }))
       let later: Array<{ result(): Promise<unknown> }> = []
-      // On a busy machine the place of the dead one may be taken later than a call waits.
+      // On a busy machine, a call can time out before the dead node's slot is taken over.
       const isTaken = async (): Promise<boolean> => {
         later = await node.schedule(wanted).catch(error => {
           if (!['NOT_OWNER', 'NOT_DURABLE'].includes(error.code)) throw error
@@ -296,13 +290,13 @@ describe.concurrent.each([
   )
 
   test.runIf(isInstalled)(
-    'answer what they were asked before they close, also before their mesh takes work',
+    'respond to pending calls before closing, even if the mesh was not ready yet',
     async () => {
       const options = { store: bed.database(), listen: 'database', log: false } as const
       const nodes = [await createNode(options), await createNode(options)]
       await Promise.all(nodes.map(node => node.ready()))
       await Promise.all(nodes.map(node => node.close()))
-      // Its calls wait until it has gone on in the other place, too.
+      // The calls wait until this node has also taken over the other slot.
       const node = await createNode(options)
       const calls = Array.from({ length: 20 }, (_, n) =>
         node.schedule({ id: `task-${n}`, name: 'work', after: '1h' }),
@@ -312,7 +306,7 @@ describe.concurrent.each([
     },
   )
 
-  test.runIf(isInstalled)('take no `expect`', async () => {
+  test.runIf(isInstalled)('reject mesh.expect', async () => {
     const refused = createNode({ store: bed.database(), listen: '127.0.0.1:0', mesh: { expect: 3 } })
     await expect(refused).rejects.toMatchObject({ code: 'INVALID', field: 'mesh.expect' })
   })

@@ -1,4 +1,4 @@
-/** A node whose tasks are in a database, as its user sees it. */
+/** Tests a database-backed node through the public API. */
 
 import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -30,25 +30,25 @@ const SERVERS = [
   ['Redis', hasRedis, () => redis],
 ] as const
 
-describe.concurrent('the option store', () => {
+describe.concurrent('the store option', () => {
   test.for([
     ['mysql://ann:hidden@host/name', 'store is a URL with the unsupported scheme mysql. Expected'],
     ['ann:hidden@host', 'store is not a URL'],
     [{ password: 'hidden' }, 'store is of type object'],
     [undefined, 'If the value comes from an environment variable'],
-  ])('is refused without what it hides: %o', async ([store, message], { expect }) => {
+  ])('rejects %o without revealing the password', async ([store, message], { expect }) => {
     const refused = createNode({ store: store as string })
     await expect(refused).rejects.toMatchObject({ code: 'INVALID', field: 'store' })
     await expect(refused).rejects.toThrow(message)
     await expect(refused).rejects.not.toThrow('hidden')
   })
 
-  test('does not go with dataDir', async ({ expect }) => {
+  test('cannot be combined with dataDir', async ({ expect }) => {
     const both = createNode({ store: 'postgres://ann@host/name', dataDir: 'data' })
     await expect(both).rejects.toMatchObject({ code: 'INVALID', field: 'store' })
   })
 
-  test('names the database that refuses, without the password', async ({ expect }) => {
+  test('names an unreachable database without revealing the password', async ({ expect }) => {
     const refused = createNode({ store: 'postgres://ann:hidden@127.0.0.1:1/name' })
     await expect(refused).rejects.toMatchObject({
       code: 'STORE_UNREACHABLE',
@@ -79,7 +79,10 @@ describe.concurrent('the option store', () => {
   })
 })
 
-test.concurrent('a package that is missing is installed where Carillon is', ({ expect, onTestFinished }) => {
+test.concurrent('the install command for a missing package is global only if Carillon is installed globally', ({
+  expect,
+  onTestFinished,
+}) => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-install-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
   const own = join('node_modules', 'carillon', 'dist', 'adapters', 'postgres', 'database.js')
@@ -87,13 +90,13 @@ test.concurrent('a package that is missing is installed where Carillon is', ({ e
   expect(installCommand('pg', join(folder, 'src', 'adapters', 'postgres', 'database.ts'))).toBe(
     'npm install pg',
   )
-  // A project whose folder has that name.
+  // A local project can also be in a folder named lib.
   mkdirSync(join(folder, 'lib'))
   writeFileSync(join(folder, 'lib', 'package.json'), '{}')
   expect(installCommand('pg', join(folder, 'lib', own))).toBe('npm install pg')
 })
 
-describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
+describe.runIf(hasPostgres).concurrent('a PostgreSQL-backed node', () => {
   test('keeps what is scheduled, and runs it after the next start', async ({ expect }) => {
     const store = server.database()
     const first = await createNode({ store })
@@ -106,7 +109,7 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
     await second.close()
   })
 
-  test('stops if it slept while another took its place, and writes nothing more', async ({
+  test('stops without writing if another node took its slot while it was suspended', async ({
     expect,
     onTestFinished,
   }) => {
@@ -135,7 +138,7 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
     expect(epochs()).toBe(epoch)
   })
 
-  test('waits while the database is away, says so, and goes on when it is back', async ({ expect }) => {
+  test('reports a database outage and resumes afterwards', async ({ expect }) => {
     const proxy = await TcpProxy.to(server.port)
     const told: string[] = []
     const node = await createNode({
@@ -170,7 +173,7 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
 
 describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInstalled, serverOf) => {
   test.runIf(isInstalled)(
-    'wait while it is away, say so, and may be repeated',
+    'fail with a retryable error during an outage',
     async ({ expect, onTestFinished }) => {
       const server = serverOf()
       const proxy = await TcpProxy.to(server.port)
@@ -197,7 +200,7 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
         Object.keys(calls).map(() =>
           expect.objectContaining({
             code: 'STORE_UNREACHABLE',
-            // A write may have noticed first: then new work is refused at once.
+            // If a write detects the outage first, new tasks are rejected immediately.
             message: expect.stringMatching(
               /^Storage error at .*127\.0\.0\.1.*Retrying is safe\.$|^New tasks are rejected until .*127\.0\.0\.1/,
             ),
@@ -219,41 +222,38 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
   )
 })
 
-// One after the other: tests beside them would block the proxy and the stopwatch.
-describe.each(SERVERS)(
-  'a server of %s that says nothing, and ends no connection',
-  (_, isInstalled, serverOf) => {
-    test.runIf(isInstalled)(
-      'is noticed before callers have waited for 5 s',
-      async ({ expect, onTestFinished }) => {
-        const server = serverOf()
-        const proxy = await TcpProxy.to(server.port)
-        onTestFinished(() => proxy.stop())
-        const store = server.database().replace(`:${server.port}`, `:${proxy.port}`)
-        const node = await createNode({ store, log: false })
-        onTestFinished(() => node.close())
-        proxy.isMute = true
-        const from = performance.now()
-        const calls = [node.schedule({ name: 'work', after: '1h' }), node.task('other')]
-        for (const call of await Promise.allSettled(calls))
-          expect(call).toMatchObject({ status: 'rejected', reason: { code: 'STORE_UNREACHABLE' } })
-        expect(performance.now() - from).toBeGreaterThan(4900)
-        checkLatencyInSoak(performance.now() - from, 7000)
-        proxy.isMute = false
-        const again = (): Promise<string> =>
-          node.schedule({ name: 'work' }).then(
-            ({ status }) => status,
-            ({ code }) => code,
-          )
-        await expect.poll(again).toBe('created')
-      },
-    )
-  },
-)
+// These tests run sequentially, because concurrent tests would delay the proxy and distort the timing.
+describe.each(SERVERS)('an unresponsive %s server with open connections', (_, isInstalled, serverOf) => {
+  test.runIf(isInstalled)(
+    'is noticed before callers have waited for 5 s',
+    async ({ expect, onTestFinished }) => {
+      const server = serverOf()
+      const proxy = await TcpProxy.to(server.port)
+      onTestFinished(() => proxy.stop())
+      const store = server.database().replace(`:${server.port}`, `:${proxy.port}`)
+      const node = await createNode({ store, log: false })
+      onTestFinished(() => node.close())
+      proxy.isMute = true
+      const from = performance.now()
+      const calls = [node.schedule({ name: 'work', after: '1h' }), node.task('other')]
+      for (const call of await Promise.allSettled(calls))
+        expect(call).toMatchObject({ status: 'rejected', reason: { code: 'STORE_UNREACHABLE' } })
+      expect(performance.now() - from).toBeGreaterThan(4900)
+      checkLatencyInSoak(performance.now() - from, 7000)
+      proxy.isMute = false
+      const again = (): Promise<string> =>
+        node.schedule({ name: 'work' }).then(
+          ({ status }) => status,
+          ({ code }) => code,
+        )
+      await expect.poll(again).toBe('created')
+    },
+  )
+})
 
 describe.each(SERVERS)('connections to %s', (_, isInstalled, serverOf) => {
   test.runIf(isInstalled)(
-    'that a router has forgotten are replaced before a caller has waited for 5 s',
+    'that a router silently dropped are replaced before calls time out',
     async ({ expect, onTestFinished }) => {
       const server = serverOf()
       const proxy = await TcpProxy.to(server.port)
@@ -273,8 +273,8 @@ describe.each(SERVERS)('connections to %s', (_, isInstalled, serverOf) => {
   )
 })
 
-describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
-  test('is waited for at the start and later, and told in the words of the server, once', async ({
+describe.runIf(hasPostgres).concurrent('an unrecognised database error', () => {
+  test('is retried at startup and later, and the server message is logged once', async ({
     expect,
     onTestFinished,
   }) => {
@@ -315,7 +315,7 @@ describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
   })
 })
 
-describe.concurrent('a start whose URL is wrong is refused at once', () => {
+describe.concurrent('a wrong database URL is rejected immediately', () => {
   test.runIf(hasPostgres)('by PostgreSQL', async ({ expect }) => {
     const told: string[] = []
     for (const [url, why] of [

@@ -1,4 +1,4 @@
-/** Real processes, of which a handler ends one after the other. */
+/** Tests a poison handler that kills real processes. */
 
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -48,7 +48,7 @@ afterEach(async () => {
 })
 
 test.each(['exits', 'is-killed'])(
-  'a handler by which its process %s is set aside after two; the third one completes what ran beside it',
+  'a run whose process %s fails as poison after two crashes, and the third node completes the other runs',
   async name => {
     const all = client as Client
     const ids = Array.from({ length: 9 }, (_, i) => `beside-${i}`)
@@ -68,7 +68,7 @@ test.each(['exits', 'is-killed'])(
     for (const id of ids)
       await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 120_000)
     expect((await retryTimeouts(() => all.task('deadly')))?.state).toBe('dead')
-    // The others know that a process dies before it has ended.
+    // Peers can detect a dying process before it has exited.
     const alive = (): NodeProcess[] =>
       nodes.filter(({ child }) => child.exitCode === null && child.signalCode === null)
     await eventually(() => alive().length < 2, 'both have ended')

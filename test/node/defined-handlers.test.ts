@@ -1,4 +1,4 @@
-/** Handlers with options of their own: what their payloads have to be, and how many runs they take at once. */
+/** Tests the handler options for payload schemas and batching. */
 
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import {
@@ -11,7 +11,7 @@ import {
   type Run,
 } from '../../src/index.ts'
 
-/** As zod makes one: an address, in small letters. */
+/** A Standard Schema, as zod would create, that validates and lowercases an email address. */
 const MAIL: PayloadSchema<{ to: string }, { to: string; sentBy: string }> = {
   '~standard': {
     version: 1,
@@ -24,7 +24,7 @@ const MAIL: PayloadSchema<{ to: string }, { to: string; sentBy: string }> = {
     },
   },
 }
-/** It answers later, so that nobody can ask it when a task is scheduled. */
+/** An asynchronous schema, which cannot be checked when a task is scheduled. */
 const LATER: PayloadSchema<number> = {
   '~standard': {
     version: 1,
@@ -56,7 +56,7 @@ afterAll(() => node.close({ graceMs: 0 }))
 
 const resultOf = async (task: { result(): Promise<unknown> }): Promise<unknown> => task.result()
 
-test('a payload is refused when it is scheduled, with the place of each fault', async () => {
+test('schedule() rejects an invalid payload with the path of the issue', async () => {
   await expect(node.schedule({ name: 'mail', payload: { to: 'ann' } })).rejects.toMatchObject({
     code: 'INVALID',
     field: 'payload',
@@ -69,7 +69,7 @@ test('a payload is refused when it is scheduled, with the place of each fault', 
   await expect(node.schedule(list)).rejects.toMatchObject({ code: 'INVALID', field: '[1].payload' })
 })
 
-test('the handler gets what the schema makes of the payload, also in a test that calls it', async () => {
+test('a handler receives the schema output, even when called directly', async () => {
   const task = await node.schedule({ name: 'mail', payload: { to: 'Ann@Example.com' } })
   expect(await resultOf(task)).toEqual({ to: 'ann@example.com', sentBy: 'us' })
   expect(mail({ payload: { to: 'B@example.com' } } as Run<{ to: string }>)).toMatchObject({
@@ -77,7 +77,7 @@ test('the handler gets what the schema makes of the payload, also in a test that
   })
 })
 
-test('a payload that was not checked when it was scheduled fails its run for good', async () => {
+test('a payload that fails an asynchronous schema fails the run permanently', async () => {
   const task = await node.schedule({ name: 'later', payload: 'one', retry: 5 })
   await expect(task.result()).rejects.toMatchObject({ code: 'RUN_FAILED' })
   const [run] = await node.runs(task.id)
@@ -85,7 +85,7 @@ test('a payload that was not checked when it was scheduled fails its run for goo
   expect(await resultOf(await node.schedule({ name: 'later', payload: 1 }))).toBe(2)
 })
 
-test('a handler gets up to so many runs at once, and each has an end of its own', async () => {
+test('a batch handler receives at most the batch size, and each run has its own outcome', async () => {
   const tasks = await node.schedule(
     Array.from({ length: 25 }, (_, payload) => ({ name: 'insert', payload, retry: false as const })),
   )
@@ -98,7 +98,7 @@ test('a handler gets up to so many runs at once, and each has an end of its own'
   expect(batches.flat()).toHaveLength(25)
 })
 
-test('a batch that is thrown out fails whole, and is tried again', async () => {
+test('all runs of a batch are retried if the handler throws', async () => {
   let tries = 0
   node.handle(
     'flaky',
@@ -114,7 +114,7 @@ test('a batch that is thrown out fails whole, and is tried again', async () => {
   expect(await Promise.all(tasks.map(resultOf))).toEqual(Array(5).fill('done'))
 })
 
-test('what a batch returns wrongly fails for good, as its work is done', async () => {
+test('an invalid batch result fails the run without a retry', async () => {
   let calls = 0
   node.handle('counted', () => ({ rowCount: ++calls }), { batch: 5 })
   const task = await node.schedule({ name: 'counted', retry: { max: 5, base: 1 } })
@@ -122,7 +122,7 @@ test('what a batch returns wrongly fails for good, as its work is done', async (
   expect(calls).toBe(1)
 })
 
-test('a batch that hangs keeps no other run, and its runs have no steps', async () => {
+test('a hanging batch does not capture later runs, and batched runs cannot use steps', async () => {
   let free = (): void => undefined
   const seen: string[] = []
   node.handle(
@@ -144,7 +144,7 @@ test('a batch that hangs keeps no other run, and its runs have no steps', async 
   await expect(task.result()).rejects.toMatchObject({ cause: { code: 'UNSUPPORTED' } })
 })
 
-test('a payload is judged as its handler will get it, also of follow-ups', async () => {
+test('payloads are validated after JSON serialization, including those of follow-up tasks', async () => {
   const when: PayloadSchema<{ at: string }> = {
     '~standard': {
       version: 1,
@@ -163,13 +163,13 @@ test('a payload is judged as its handler will get it, also of follow-ups', async
   await expect(maker.result()).rejects.toMatchObject({ cause: { code: 'INVALID' } })
 })
 
-test('wrong options are refused with what is right', () => {
+test('invalid handler options are rejected with the expected value', () => {
   expect(() => defineHandler({ batch: 0 }, () => undefined)).toThrow(/batch .*1 to 1000/)
   expect(() => defineHandler({ payload: {} as never }, () => undefined)).toThrow(/Standard Schema/)
   expect(() => node.handle('x', () => undefined, { batchSize: 3 } as never)).toThrow(/write batch/)
 })
 
-test('options of the type HandlerOptions go with any handler that takes one run', async () => {
+test('HandlerOptions is compatible with any non-batch handler', async () => {
   const options: HandlerOptions = { concurrency: 5, version: 2 }
   node.handle('any', (run: Run<number>) => run.payload + run.version, options)
   node.handle(
@@ -178,11 +178,11 @@ test('options of the type HandlerOptions go with any handler that takes one run'
   )
   const tasks = await node.schedule(['any', 'defined'].map(name => ({ name, payload: 1 })))
   expect(await Promise.all(tasks.map(resultOf))).toEqual([3, 3])
-  // @ts-expect-error: this one is given an array
+  // @ts-expect-error: a batch handler receives an array
   node.handle('several', (run: Run<number>) => run.payload, { batch: 10 })
 })
 
-test('a defined handler keeps its options where handle() gives it more', async () => {
+test('handle() merges its options with those of defineHandler()', async () => {
   const doubled = defineHandler({ version: 3 }, (run: Run<{ to: string }>) => [run.version, run.payload])
   node.handle('more', doubled, { payload: MAIL })
   const task = await node.schedule({ name: 'more', payload: { to: 'A@b.c' } })

@@ -13,8 +13,8 @@ afterEach(() => bed.stop())
 
 const GIB = 2 ** 30
 
-describe('little free space', () => {
-  test('refuses new work before the disk is full, and takes it again when there is space', async () => {
+describe('with low disk space', () => {
+  test('new tasks are rejected until space is freed', async () => {
     await bed.done(bed.node.schedule({ id: 'before', name: 'quick', after: '5s' }))
     bed.disk.totalBytes = 100 * GIB
     bed.disk.freeBytes = 2 ** 20
@@ -35,7 +35,7 @@ describe('little free space', () => {
     expect(await bed.done(task.result())).toBe(1)
   })
 
-  test('still lets tasks be cancelled and paused', async () => {
+  test('tasks can still be cancelled and paused', async () => {
     await bed.done(
       bed.node.schedule([
         { id: 'a', name: 'quick', after: '1m' },
@@ -51,7 +51,7 @@ describe('little free space', () => {
     expect(bed.entered).toEqual([])
   })
 
-  test('a refused list says of each task that it was refused, and none is there', async () => {
+  test('a rejected list has a result for each task and creates none', async () => {
     bed.disk.totalBytes = 100 * GIB
     bed.disk.freeBytes = 0
     await bed.clock.advanceBy(2000)
@@ -65,8 +65,8 @@ describe('little free space', () => {
   })
 })
 
-describe('a full disk', () => {
-  test('is waited out: what was asked for meanwhile happens once there is space', async () => {
+describe('with a full disk', () => {
+  test('a pending call completes once space is freed', async () => {
     bed.disk.full(true)
     const made = bed.node.schedule({ id: 'a', name: 'quick', payload: 1 })
     await bed.clock.advanceBy(2500)
@@ -78,7 +78,7 @@ describe('a full disk', () => {
     expect((await bed.done(bed.node.status())).takesWork).toBe(true)
   })
 
-  test('callers are told after five seconds; new work is refused at once, and it recovers by itself', async () => {
+  test('pending calls fail after 5 s, new calls fail immediately, and the node recovers automatically', async () => {
     bed.disk.full(true)
     const waiting = expect(bed.node.schedule({ id: 'a', name: 'quick' })).rejects.toMatchObject({
       code: 'STORE_FULL',
@@ -95,11 +95,11 @@ describe('a full disk', () => {
     const again = await bed.done(bed.node.schedule({ id: 'c', name: 'quick', payload: 3 }))
     expect(await bed.done(again.result())).toBe(3)
     expect(bed.eventsOf('store-full').map(each => each.full)).toEqual([true, false])
-    // What was kept has happened as well, and what was refused has not.
+    // The buffered task ran, and the rejected task did not.
     expect(bed.entered.map(each => each.task).toSorted()).toEqual(['a', 'c'])
   })
 
-  test('a call that was told may be repeated: it happens once', async () => {
+  test('retrying a call after STORE_FULL runs the task once', async () => {
     bed.disk.full(true)
     const task = { id: 'a', name: 'quick', after: '1m' } as const
     const waiting = expect(bed.node.schedule(task)).rejects.toMatchObject({ code: 'STORE_FULL' })
@@ -112,7 +112,7 @@ describe('a full disk', () => {
     expect(bed.startsOf('a')).toHaveLength(1)
   })
 
-  test('nor is a call refused that is repeated while it is full: it was taken, and waits', async () => {
+  test('the retry of a buffered call waits instead of failing immediately', async () => {
     bed.disk.full(true)
     const task = { id: 'a', name: 'quick' } as const
     const kept = { code: 'STORE_FULL', message: expect.stringContaining('The change is buffered in memory') }
@@ -125,7 +125,7 @@ describe('a full disk', () => {
     expect(bed.startsOf('a')).toHaveLength(1)
   })
 
-  test('what is scheduled already goes on, and its ends are told when they are written', async () => {
+  test('existing tasks keep running, and results are delivered once written', async () => {
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s', payload: 7 }))
     await bed.until(1500)
     bed.disk.full(true)
@@ -141,7 +141,7 @@ describe('a full disk', () => {
     expect(await bed.done(result, 3000)).toBe(7)
   })
 
-  test('runs that end while it is full for long are told of afterwards, each once', async () => {
+  test('each finished run emits one event after recovery', async () => {
     const told: string[] = []
     bed.node.on('run', ({ run }) => told.push(run.id))
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s' }))
@@ -159,7 +159,7 @@ describe('a full disk', () => {
     expect(told).toEqual(expect.arrayContaining(runs.map(({ id }) => id)))
   })
 
-  test('nothing that was acknowledged is lost when the power goes while it is full', async () => {
+  test('a power failure loses no acknowledged task', async () => {
     for (let i = 0; i < 20; i++) {
       const filling = new Bed({}, { seed: `full ${i}` })
       filling.handle('quick', run => run.payload)
@@ -194,7 +194,7 @@ describe('a full disk', () => {
     }
   })
 
-  test('a close does not hang on it', async () => {
+  test('close() does not hang', async () => {
     await bed.done(bed.node.schedule({ id: 'kept', name: 'quick', after: '1h' }))
     bed.disk.full(true)
     const lost = expect(bed.node.schedule({ id: 'a', name: 'quick', after: '1h' })).rejects.toMatchObject({
@@ -208,7 +208,7 @@ describe('a full disk', () => {
     expect(await bed.done(bed.node.task('kept'))).toMatchObject({ state: 'scheduled' })
   })
 
-  test('a start says so', async () => {
+  test('startup fails with STORE_FULL', async () => {
     await bed.stop()
     bed.disk.full(true)
     await expect(bed.start()).rejects.toMatchObject({ code: 'STORE_FULL' })
@@ -219,7 +219,7 @@ describe('a full disk', () => {
 })
 
 describe('a failed sync', () => {
-  test('stops the engine: calls reject, the process is told, and nothing more is started', async () => {
+  test('stops the engine, rejects calls and starts no more runs', async () => {
     await bed.done(bed.node.schedule({ id: 'kept', name: 'quick', after: '5s' }))
     bed.disk.failNextSync()
     const schedule = bed.node.schedule({ id: 'a', name: 'quick', after: '5s' })
@@ -241,7 +241,7 @@ describe('a failed sync', () => {
     expect(bed.startsOf('kept')).toHaveLength(1)
   })
 
-  test('of a claim starts nothing', async () => {
+  test('of an at-most-once claim prevents the run from starting', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '1s', guarantee: 'at-most-once' }))
     bed.disk.failNextSync()
     await bed.clock.advanceBy(2000)
@@ -254,7 +254,7 @@ describe('a failed sync', () => {
     expect(run?.state).toBe(bed.entered.length === 0 ? 'unknown' : 'completed')
   })
 
-  test('of an end: nobody is told of it, and after the next start it is there, or comes again', async () => {
+  test('of an outcome withholds the result, and the run is completed after a restart', async () => {
     bed.handle('slow', () => bed.sleep(1000))
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'slow' }))
     await bed.clock.advanceBy(500)

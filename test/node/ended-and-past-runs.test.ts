@@ -1,4 +1,7 @@
-/** Ended runs are kept by count, past runs by age and size: these are the answers that only one of the two can give. */
+/**
+ * Recent results are limited by count, and run history by age and size. Each test needs data that only one of them
+ * retains.
+ */
 
 import { afterEach, expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
@@ -19,7 +22,7 @@ async function start(past: Partial<PastRunsOptions> = {}): Promise<void> {
   await bed.start()
 }
 
-/** So that answers come from the disk, and after a sweep of what is old. */
+/** Restarts the node, so that queries read from disk after expired entries have been removed. */
 async function restart(awayMs = 1000): Promise<void> {
   await bed.clock.advanceBy(1000)
   await bed.away(awayMs)
@@ -32,7 +35,7 @@ const resultOf = (id: string) => bed.done(bed.node.runs(id)).then(([run]) => run
 
 afterEach(() => bed.stop())
 
-test('the newest successes of a busy handler have their results, though past runs have a sample only', async () => {
+test('recent results stay available when the run history keeps only a sample', async () => {
   await start({ hourMax: 2, minuteMax: 0 })
   const ids = ['a', 'b', 'c', 'd', 'e']
   await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'echo', payload: id }))))
@@ -41,7 +44,7 @@ test('the newest successes of a busy handler have their results, though past run
   for (const id of ids) expect(await resultOf(id)).toBe(id)
 })
 
-test('a task that keeps no past runs has its result, and is listed as ended', async () => {
+test('a task without run history still has a result and is listed as completed', async () => {
   await start()
   await bed.done(bed.node.schedule({ id: 'a', name: 'echo', payload: 7, keep: { runs: 0 } }))
   await restart()
@@ -50,7 +53,7 @@ test('a task that keeps no past runs has its result, and is listed as ended', as
   expect(await completed()).toMatchObject([{ id: 'a', payload: 7 }])
 })
 
-test('a payload and a large result are there for an hour, their run for days', async () => {
+test('the payload and a large result expire before the history entry', async () => {
   await start()
   bed.handle('large', () => 'x'.repeat(5000))
   await bed.done(bed.node.schedule({ id: 'a', name: 'large', payload: { to: 'ann' } }))
@@ -63,7 +66,7 @@ test('a payload and a large result are there for an hour, their run for days', a
   expect(await resultOf('a')).toBeUndefined()
 })
 
-test('a task that seldom recurs has its latest runs after past runs have let them go', async () => {
+test('a rarely recurring task keeps its latest runs after they expire from the history', async () => {
   await start()
   await bed.done(bed.node.schedule({ id: 'a', name: 'fails', cron: '0 0 1 12 *', retry: false }))
   const run = await bed.done(bed.node.trigger('a'))
@@ -74,7 +77,7 @@ test('a task that seldom recurs has its latest runs after past runs have let the
   expect(await bed.done(bed.node.retry(run))).toBe(run)
 })
 
-test('the bound of bytes takes past runs, and no result of the last hour', async () => {
+test('the byte limit evicts run history but not recent results', async () => {
   await start({ bytesMax: 0 })
   await bed.done(bed.node.schedule({ id: 'a', name: 'echo', payload: 7 }))
   await restart()
@@ -82,7 +85,7 @@ test('the bound of bytes takes past runs, and no result of the last hour', async
   expect(await resultOf('a')).toBe(7)
 })
 
-test('past runs have the runs of an id that was used again, which `runs(id)` has no longer', async () => {
+test('the history keeps the earlier runs of a reused ID, while runs(id) does not', async () => {
   await start()
   for (const payload of [1, 2]) {
     await bed.done(bed.node.schedule({ id: 'a', name: 'echo', payload }))

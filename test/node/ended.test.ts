@@ -1,4 +1,4 @@
-/** What is left to see of tasks that have ended: their runs, and the tasks themselves in lists of their state. */
+/** Tests which runs and list entries remain after a task has ended. */
 
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { channelPair } from '../../sim/channel.ts'
@@ -25,7 +25,7 @@ const SPEC = {
 let bed: Bed
 
 beforeEach(async () => {
-  // What lives for a moment goes to the index.
+  // Short segments move tasks to the index quickly.
   bed = new Bed(SHORT_SEGMENTS)
   bed.handle('quick', run => run.payload)
   bed.handle('slow', () => bed.sleep(60_000))
@@ -47,7 +47,7 @@ async function idsIn(state: TaskView['state']): Promise<string[]> {
   return (await tasksIn(state)).map(({ id }) => id).sort()
 }
 
-/** Whatever is looked at has to be the same from memory, from the index, and after a crash. */
+/** Runs the same assertions against memory, against the index, and after a crash and a restart. */
 async function everywhere(look: () => Promise<void>): Promise<void> {
   await look()
   await bed.clock.advanceBy(10_000)
@@ -59,8 +59,8 @@ async function everywhere(look: () => Promise<void>): Promise<void> {
   await look()
 }
 
-describe('of a recurring task', () => {
-  test('that reached its last instant all runs stay, and the last one is its result', async () => {
+describe('a recurring task', () => {
+  test('keeps its runs after the last occurrence, and the last run is its result', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s', max: 3, payload: 7 }))
     await bed.until(5000)
     await everywhere(async () => {
@@ -70,7 +70,7 @@ describe('of a recurring task', () => {
     })
   })
 
-  test('that was cancelled the runs before stay, and those that were open are cancelled', async () => {
+  test('keeps its finished runs and cancels its open runs when cancelled', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s' }))
     await bed.until(2500)
     await bed.done(bed.node.schedule({ id: 'a', name: 'slow', every: '1s' }))
@@ -82,7 +82,7 @@ describe('of a recurring task', () => {
     })
   })
 
-  test('whose id is used again only the new runs are there', async () => {
+  test('shows only the new runs when its ID is reused', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s', payload: 'first' }))
     await bed.until(2500)
     await bed.done(bed.node.cancel('a'))
@@ -97,13 +97,13 @@ describe('of a recurring task', () => {
   })
 })
 
-test('a definition that the engine refuses takes nothing of an ended task away, and the next one has runs of its own', async () => {
+test('a rejected definition leaves an ended task intact, and the next definition has its own runs', async () => {
   const hourly = { id: 'a', name: 'quick', every: '1h' } as const
   await bed.done(bed.node.schedule({ ...hourly, every: '1s' }))
   await bed.until(1500)
   await bed.done(bed.node.cancel('a'))
-  // The library refuses it by itself, but for where its process has other rules of the zone than the engine's.
-  // Between two full hours there is none.
+  // This hourly schedule has no occurrence between its start and end. The API normally rejects it first, unless its
+  // time zone rules differ from the engine's.
   const [start, end] = [BEGAN_AT + 600_000, BEGAN_AT + 1_200_000]
   const never = { kind: 'every', everyMs: 3_600_000, from: 'phase', anchor: BEGAN_AT, start, end } as const
   expect(await scheduledRaw('a', never)).toEqual(['INVALID'])
@@ -116,7 +116,7 @@ test('a definition that the engine refuses takes nothing of an ended task away, 
   expect((await bed.done(bed.node.runs('a')))[0]?.id).toMatch(/^a~/)
 })
 
-/** What the engine says to a definition that comes as it is. */
+/** Sends a definition to the engine without API validation, and returns the responses. */
 async function scheduledRaw(id: string, schedule: Schedule): Promise<string[]> {
   const said: string[] = []
   const process = new SimulatedProcess(bed.clock, new Trace(bed.clock, {}))
@@ -139,7 +139,7 @@ async function scheduledRaw(id: string, schedule: Schedule): Promise<string[]> {
   return said
 }
 
-test('tasks that have ended are listed by their state, with what they were', async () => {
+test('ended tasks are listed by state with their definitions', async () => {
   const tags = ['reports']
   await bed.done(
     bed.node.schedule([
@@ -168,7 +168,7 @@ test('tasks that have ended are listed by their state, with what they were', asy
       open: [],
     })
     expect((await tasksIn('completed'))[1]).toMatchObject({ schedule: { everyMs: 1000 }, occurrences: 2 })
-    // As ever: a task that is over is none.
+    // task() still returns null for an ended task.
     expect(await bed.done(bed.node.task('done'))).toBeNull()
     expect((await bed.done(listed(bed.node.tasks()))).map(({ id }) => id).sort()).toEqual(['passed', 'waits'])
   })
@@ -178,7 +178,7 @@ test('tasks that have ended are listed by their state, with what they were', asy
   expect(await idsIn('completed')).toEqual([])
 })
 
-test('a list of ended tasks comes in pages, each task once, with those whose keys are remembered', async () => {
+test('a paginated list contains each ended task once, including tasks with retained keys', async () => {
   const ids = Array.from({ length: 700 }, (_, i) => `t${i}`)
   await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'quick' }))))
   await bed.done(bed.node.schedule(ids.slice(0, 50).map(key => ({ key, name: 'quick' }))))

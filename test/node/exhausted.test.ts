@@ -1,4 +1,4 @@
-/** A program schedules its tasks at each start: one that has had its runs, or whose end is past, does not begin again. */
+/** Scheduling a task at every application start must not revive it after it has reached `max` or `end`. */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/api/types.ts'
@@ -33,7 +33,7 @@ describe('max', () => {
     ['another interval each time', start => ({ every: HOUR + start * MINUTE, max: 3 })],
     ['a time of day', () => ({ cron: '0 * * * *', max: 3, misfire: 'all' })],
     ['an interval from the end of a run', () => ({ every: '1h', from: 'completion', max: 3 })],
-  ])('counts over all starts: %s', async (_, task) => {
+  ])('counts runs across restarts: %s', async (_, task) => {
     await started()
     for (let start = 0; start < 8; start++) {
       await schedule(task(start))
@@ -44,14 +44,14 @@ describe('max', () => {
       await bed.start()
     }
     expect(bed.entered).toHaveLength(3)
-    // For all but who schedules it the task has gone, as any that has ended.
+    // Only schedule() still sees the exhausted task.
     expect(await bed.done(bed.node.task('a'))).toBe(null)
     expect(await bed.done(listed(bed.node.tasks()))).toEqual([])
     expect(await bed.done(bed.node.cancel('a'))).toBe(false)
     await expect(bed.done(bed.node.trigger('a'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })
 
-  test('a greater one gives as many more, a lesser one none, also to a task under way', async () => {
+  test('adds runs when raised and stops an active task when lowered', async () => {
     await started()
     await schedule({ every: '1h', max: 2 })
     await bed.until(5 * HOUR + 1)
@@ -67,7 +67,7 @@ describe('max', () => {
     expect(instants()).toEqual([HOUR, 2 * HOUR, 6 * HOUR])
   })
 
-  test('who waits for the next run of a task that a new definition ends is told', async () => {
+  test('rejects a pending result() when a lower value ends the task', async () => {
     await started()
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'work', every: '1h', max: 9 }))
     await bed.until(2 * HOUR + 1)
@@ -76,7 +76,7 @@ describe('max', () => {
     expect(await bed.done(result)).toBe('RUN_CANCELLED')
   })
 
-  test('one whose last run failed for good stays ended as well, also when its dead list is full', async () => {
+  test('keeps a task exhausted after its failed last run expires from the dead list', async () => {
     await started()
     bed.handle('work', () => {
       throw new Error('never')
@@ -89,7 +89,7 @@ describe('max', () => {
     expect(bed.entered).toHaveLength(1)
   })
 
-  test('is remembered for a year after it was scheduled last, and begins anew after that', async () => {
+  test('is remembered for a year after the last schedule() call', async () => {
     await started()
     const once = { every: '1h', max: 1 } as const
     await schedule(once)
@@ -104,7 +104,7 @@ describe('max', () => {
     expect(bed.entered).toHaveLength(2)
   })
 
-  test('without an id of one’s own nothing has to be remembered', async () => {
+  test('leaves no task behind if the ID was generated', async () => {
     await started()
     const { id } = await bed.done(bed.node.schedule({ name: 'work', every: '1h', max: 1 }))
     await bed.until(HOUR + MINUTE)
@@ -115,7 +115,7 @@ describe('max', () => {
 describe('end', () => {
   const campaign = { every: '10m', end: new Date(BEGAN_AT + 25 * MINUTE) } as const
 
-  test('a task whose end is past refuses no list, at any later start', async () => {
+  test('in the past does not fail a task list at later starts', async () => {
     await started()
     const statuses: unknown[][] = []
     for (let start = 0; start < 5; start++) {
@@ -138,7 +138,7 @@ describe('end', () => {
     expect(bed.entered.filter(({ task }) => task === 'a')).toHaveLength(2)
   })
 
-  test('a later one goes on, and one that is past now ends a task that lives', async () => {
+  test('revives a task when extended, and ends an active task when moved into the past', async () => {
     await started()
     await schedule(campaign)
     await bed.until(45 * MINUTE)
@@ -149,7 +149,7 @@ describe('end', () => {
     expect(instants().map(at => at / MINUTE)).toEqual([10, 20, 50])
   })
 
-  test('a schedule that never had an instant is refused, and so is a past one of nobody’s id', async () => {
+  test('is rejected if the schedule has no occurrence, or if it has passed and the task has no ID', async () => {
     await started()
     const never = { cron: '0 9 * * *', start: new Date(BEGAN_AT), end: new Date(BEGAN_AT + HOUR) }
     await expect(schedule(never)).rejects.toMatchObject({ code: 'INVALID' })

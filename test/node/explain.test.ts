@@ -1,4 +1,4 @@
-/** Explanations are held to what the simulated node did, and to its clock. */
+/** Compares explanations with what a simulated node actually did. */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Explanation } from '../../src/model/task/views.ts'
@@ -21,7 +21,7 @@ describe('explain', () => {
     return [verdict, ...reasons.map(({ code }) => code)]
   }
 
-  test('a run that waits: for a handler, for the run before it, for its next attempt', async () => {
+  test('reports that a run waits for a handler, the previous run, a retry or a step', async () => {
     bed = new Bed()
     bed.handle('slow', () => bed.sleep(90_000))
     bed.handle('fails', () => Promise.reject(new Error('no luck')))
@@ -46,7 +46,7 @@ describe('explain', () => {
     expect(await told('order')).toEqual(['waiting', 'steps'])
   })
 
-  test('a run that failed: each attempt has its error, the last one too', async () => {
+  test('lists the error of each attempt of a failed run', async () => {
     bed = new Bed()
     let tries = 0
     bed.handle('fails', () => Promise.reject(new Error(`no luck ${++tries}`)))
@@ -62,7 +62,7 @@ describe('explain', () => {
     expect(reasons[0]?.text).toMatch(/^The run failed permanently at 2025\S+, after 2 attempts: no luck 2$/)
   })
 
-  test('the future: due, paused, over, and instants that the schedule does not have', async () => {
+  test('reports future times as due, paused, ended or not in the schedule', async () => {
     bed = new Bed()
     bed.handle('work')
     await bed.start()
@@ -82,7 +82,7 @@ describe('explain', () => {
     await expect(why('nothing')).rejects.toThrow('Cannot find task')
   })
 
-  test('the past: what ran, with each attempt; what was missed, paused, left out, or never due', async () => {
+  test('reports past times as run, missed, paused, skipped or never due', async () => {
     bed = new Bed(SHORT_SEGMENTS)
     bed.handle('work', run => {
       if (run.attempt < 3) throw new Error(`not yet ${run.attempt}`)
@@ -114,7 +114,7 @@ describe('explain', () => {
     expect(await told('hourly', 5 * HOUR)).toEqual(['did-not-run', 'misfire'])
     expect((await why('hourly', 5 * HOUR)).reasons[0]?.text).toContain('no node could run it in time')
     expect(await told('hourly', 8 * HOUR)).toEqual(['ran', 'completed'])
-    // Whatever ran is explained as that, and no other instant.
+    // An occurrence has the verdict 'ran' if and only if it ran.
     const ran = new Set((await bed.done(listed(bed.node.runs({ state: 'completed' })))).map(({ id }) => id))
     for (let hour = 1; hour < 9; hour++) {
       for (const id of ['hourly', 'held', 'long']) {
@@ -124,7 +124,7 @@ describe('explain', () => {
     }
   })
 
-  test('each instant without a run says why, also in the history and in events', async () => {
+  test('gives the reason for each occurrence without a run, as do the history and events', async () => {
     bed = new Bed(SHORT_SEGMENTS)
     bed.handle('hangs', () => bed.sleep(HOUR))
     bed.handle('quick')
@@ -163,7 +163,7 @@ describe('explain', () => {
     expect(await told('held', 5 * MINUTE)).toEqual(['did-not-run', 'paused'])
   })
 
-  test('a process that died in a run: it may have done its work twice', async () => {
+  test('warns that a run may have executed twice after a crash', async () => {
     bed = new Bed()
     bed.handle('slow', () => bed.sleep(5000))
     await bed.start()
@@ -178,7 +178,7 @@ describe('explain', () => {
     expect(bed.startsOf('cut')).toHaveLength(2)
   })
 
-  test('a node that closed in a run: it began in time, and again after the start', async () => {
+  test('reports a run that a shutdown interrupted', async () => {
     bed = new Bed()
     bed.handle('slow', () => bed.sleep(5000))
     await bed.start()
@@ -194,7 +194,7 @@ describe('explain', () => {
     expect(attempts).toMatchObject([{ attempt: 1, end: 'completed' }])
   })
 
-  test('a night in which the clocks change', async () => {
+  test('reports daylight saving transitions', async () => {
     bed = new Bed()
     bed.handle('work')
     await bed.start()

@@ -1,6 +1,6 @@
 /**
- * Nodes that keep each task once, in one database: another node takes the place of one that is gone. Real processes over real servers; how
- * long that takes is measured by `npm run bench -- failover`.
+ * With one replica in a shared database, another node takes over the slot of a dead node. These tests use real
+ * processes and servers. `npm run bench -- failover` measures the duration.
  */
 
 import { once } from 'node:events'
@@ -19,7 +19,7 @@ describe.concurrent.each([
   ['PostgreSQL', hasPostgres, PostgresServer],
   ['Redis', hasRedis, RedisServer],
   ['MongoDB', hasMongo, MongoServer],
-] as const)('nodes that keep each task once, in %s', { timeout: 400_000 }, (_, isInstalled, Server) => {
+] as const)('nodes with replicas: 1 in %s', { timeout: 400_000 }, (_, isInstalled, Server) => {
   let server: PostgresServer | RedisServer | MongoServer
 
   beforeAll(async () => {
@@ -34,7 +34,7 @@ describe.concurrent.each([
     return node
   }
 
-  /** Two processes, and a node here that has the handler. */
+  /** Starts two node processes and an in-process node that has the handler. */
   async function three(store: string, context: TestContext) {
     const ran: string[] = []
     const node = await createNode({
@@ -53,7 +53,7 @@ describe.concurrent.each([
     const schedule = async (label: string, after: number): Promise<string[]> => {
       const ids = Array.from({ length: TASKS }, (_, i) => `${label}-${i}`)
       const tasks = ids.map(id => ({ id, name: 'work' as const, after }))
-      // On a busy machine the next owner may come later than a call waits: it is repeated then, as it says.
+      // On a busy machine, the call can time out before a new owner exists, so retry it.
       const isTaken = (): Promise<boolean> =>
         node.schedule(tasks).then(
           () => true,
@@ -71,7 +71,7 @@ describe.concurrent.each([
   }
 
   test.runIf(isInstalled)(
-    'go on with the tasks of a killed one, and give its place to the next',
+    'run the tasks of a killed node, and hand its slot to the next new node',
     async context => {
       const store = server.database()
       const { others, members, schedule, haveRun, ran } = await three(store, context)
@@ -79,7 +79,7 @@ describe.concurrent.each([
       const dead = others[0]
       dead.kill()
       await once(dead.child, 'exit')
-      // A third of these belong to the dead node, and wait until another one has its place.
+      // A third of these tasks belong to the dead node and wait for the failover.
       const after = await schedule('after', 0)
       await haveRun([...before, ...after])
       expect(new Set(ran).size).toBe(2 * TASKS)
@@ -95,7 +95,7 @@ describe.concurrent.each([
     },
   )
 
-  test.runIf(isInstalled)('stop a node that slept while another one took its place', async context => {
+  test.runIf(isInstalled)('stop a node whose slot was taken while it was suspended', async context => {
     const store = server.database()
     const { others, members, schedule, haveRun } = await three(store, context)
     const asleep = others[1]

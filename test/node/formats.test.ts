@@ -1,7 +1,8 @@
 /**
- * Data directories of earlier formats open whole. That of format 1 is opened by test/released. formats/format-2.tgz was written by the first
- * version of that format, and killed: runs that wait for a message, for a child task that nobody runs, and for the year 2050, and a message
- * that came early.
+ * Data directories in earlier formats must open without loss. test/released covers format 1.
+ *
+ * formats/format-2.tgz comes from a killed process of the first version with that format. It contains an early message,
+ * and runs that wait for a message, for an unhandled child task and for the year 2050.
  */
 
 import { execFileSync } from 'node:child_process'
@@ -14,7 +15,7 @@ import { createNode, type Run } from '../../src/index.ts'
 const scratch = mkdtempSync(join(tmpdir(), 'carillon-formats-'))
 afterEach(() => rmSync(scratch, { recursive: true, force: true }))
 
-test('format 2: runs with steps go on where they were', async () => {
+test('workflow runs stored in format 2 resume without repeating steps', async () => {
   execFileSync('tar', ['-xzf', join(import.meta.dirname, 'formats', 'format-2.tgz'), '-C', scratch])
   const again: string[] = []
   const once = (name: string) => (): void => void again.push(name)

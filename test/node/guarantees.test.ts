@@ -16,10 +16,10 @@ beforeEach(async () => {
 
 afterEach(() => bed.stop())
 
-/** From a little before a task is due to well after its end, in steps that fall between any two of its writes. */
+/** Crash times from just before a task is due until after it ends, spaced to fall between any two writes. */
 const CRASH_OFFSETS = Array.from({ length: 60 }, (_, i) => -0.3 + i * 0.05)
 
-/** A task is due, and the power goes at that moment; then the node is there again for a while. */
+/** Simulates a power failure `offset` ms after a task is due, then restarts the node. */
 async function crashedAt(offset: number, guarantee: 'at-least-once' | 'at-most-once' | 'exactly-once') {
   const crashing = new Bed({}, { seed: `crash at ${offset}` })
   crashing.handle('quick', run => run.schedule({ name: 'child', after: '1h' }))
@@ -38,7 +38,7 @@ async function crashedAt(offset: number, guarantee: 'at-least-once' | 'at-most-o
 }
 
 describe('at-least-once', () => {
-  test('wherever the power goes, the task runs to its end, under one key', async () => {
+  test('a task completes with one idempotency key after a power failure at any point', async () => {
     for (const offset of CRASH_OFFSETS) {
       const { entered, state, children } = await crashedAt(offset, 'at-least-once')
       expect(state).toBe('completed')
@@ -50,7 +50,7 @@ describe('at-least-once', () => {
 })
 
 describe('at-most-once', () => {
-  test('wherever the power goes, the task is started at most once; if that is not known, it is unknown', async () => {
+  test('a task starts at most once after a power failure at any point, and ends as completed or unknown', async () => {
     const seen = new Set<string>()
     for (const offset of CRASH_OFFSETS) {
       const { entered, before, state, children } = await crashedAt(offset, 'at-most-once')
@@ -70,14 +70,14 @@ describe('at-most-once', () => {
     )
   })
 
-  test('a start is entered only when its claim is synced', async () => {
+  test('the handler is invoked only after its claim is synced', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: 100, guarantee: 'at-most-once' }))
     const syncs = bed.disk.syncCount
     await bed.clock.runUntil(() => bed.entered.length > 0, 1000)
     expect(bed.disk.syncCount).toBe(syncs + 1)
   })
 
-  test('a claim is synced also where all else is synced now and then', async () => {
+  test('a claim is synced even with interval durability', async () => {
     const { store } = DEFAULT_OPTIONS
     const lazy = new Bed({
       store: { ...store, journal: { ...store.journal, durability: 'interval', intervalMs: 60_000 } },
@@ -94,7 +94,7 @@ describe('at-most-once', () => {
     await lazy.stop()
   })
 
-  test('a run whose process died is RUN_LOST, and nobody can drive it again', async () => {
+  test('a run whose process died has the state unknown and cannot be retried', async () => {
     const options = { id: 'a', name: 'slow', guarantee: 'at-most-once' } as const
     await bed.done(bed.node.schedule(options))
     await bed.clock.advanceBy(100)
@@ -111,7 +111,7 @@ describe('at-most-once', () => {
     expect(bed.startsOf('a')).toHaveLength(1)
   })
 
-  test('whoever waits for it learns that its worker went away', async () => {
+  test('result() rejects with RUN_LOST when the worker disconnects', async () => {
     const other = bed.attach({ away: () => bed.sleep(10_000) })
     await bed.clock.advanceBy(1)
     const task = await bed.done(bed.node.schedule({ name: 'away', guarantee: 'at-most-once' }))
@@ -121,7 +121,7 @@ describe('at-most-once', () => {
     await bed.done(told)
   })
 
-  test('fails once and for all, and takes no retry', async () => {
+  test('a failure is permanent, and the retry option is rejected', async () => {
     bed.handle('fails', () => Promise.reject(new Error('no luck')))
     const options = { id: 'a', name: 'fails', guarantee: 'at-most-once' } as const
     const task = await bed.done(bed.node.schedule(options))
@@ -134,7 +134,7 @@ describe('at-most-once', () => {
     })
   })
 
-  test('what a worker had not started yet is not lost when the node closes', async () => {
+  test('dispatched but unstarted runs survive a graceful shutdown', async () => {
     bed.node.handle('narrow', () => bed.sleep(50), { concurrency: 1 })
     await bed.clock.advanceBy(1)
     const tasks = Array.from({ length: 10 }, (_, i) => ({
@@ -151,10 +151,10 @@ describe('at-most-once', () => {
     const states: Array<string | undefined> = []
     for (const { id } of tasks) states.push((await bed.done(bed.node.runs(id)))[0]?.state)
     expect(states).toEqual(tasks.map(() => 'completed'))
-    expect(bed.entered).toHaveLength(9) // the first was started by the handler before, which is not noted
+    expect(bed.entered).toHaveLength(9) // The first run used the earlier handler, which is not recorded.
   })
 
-  test('a recurring task goes on with its next occurrence', async () => {
+  test('a recurring task continues with its next occurrence after a crash', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'slow', every: '10s', guarantee: 'at-most-once' }))
     await bed.until(10_500)
     bed.crash()
@@ -167,7 +167,7 @@ describe('at-most-once', () => {
 })
 
 describe('exactly-once', () => {
-  test('wherever the power goes, one completion is accepted, and its follow-ups are made once', async () => {
+  test('a run completes and creates its follow-ups once after a power failure at any point', async () => {
     for (const offset of CRASH_OFFSETS) {
       const { entered, state, children } = await crashedAt(offset, 'exactly-once')
       expect([state, children]).toEqual(['completed', 1])
@@ -192,7 +192,7 @@ describe('exactly-once', () => {
     expect(new Set(fences).size).toBe(fences.length)
   })
 
-  test('a crash while it runs starts it again, with the next attempt and the same key', async () => {
+  test('a crashed run restarts with the next attempt number and the same key', async () => {
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'slow', guarantee: 'exactly-once' }))
     await bed.clock.advanceBy(100)
     bed.crash()
@@ -203,7 +203,7 @@ describe('exactly-once', () => {
     expect(await bed.done(bed.node.runs(task.id))).toMatchObject([{ state: 'completed', result: 2 }])
   })
 
-  test('the end of an attempt that was given up is not accepted', async () => {
+  test('the late result of a timed-out attempt is discarded', async () => {
     bed.handle('slow', async run => {
       await bed.sleep(run.attempt === 1 ? 3000 : 10)
       run.schedule({ name: 'child', after: '1h', payload: run.attempt })
@@ -219,7 +219,7 @@ describe('exactly-once', () => {
     expect(bed.eventsOf('late-end')).toHaveLength(1)
   })
 
-  test('tasks without a guarantee of this kind have no fence', async () => {
+  test('at-least-once tasks have no fence', async () => {
     await bed.done((await bed.done(bed.node.schedule({ name: 'quick' }))).result())
     expect(bed.entered).toMatchObject([{ fence: undefined }])
   })

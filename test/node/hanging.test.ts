@@ -1,4 +1,4 @@
-/** Runs that hang, what waits for them, and when a task succeeded last: days later, too. */
+/** Tests the reports of hanging runs, the runs that they block, and a task's last success. */
 
 import { afterEach, expect, test } from 'vitest'
 import type { HangingRun } from '../../src/model/task/hanging.ts'
@@ -18,7 +18,7 @@ const clock = (at: number): string => new Date(at).toISOString().slice(11, 16)
 const textOf = (run: HangingRun, now = BEGAN_AT + bed.now): string =>
   `${hangingTitle(run, now, clock)}; ${hangingReason(run, now, clock)}`
 
-test('a run that hangs is told with what it holds up, and is gone once it is cancelled', async () => {
+test('a hanging run is reported with the runs that it blocks until it is cancelled', async () => {
   bed = new Bed()
   let hangs = false
   bed.handle('backup', run =>
@@ -44,7 +44,7 @@ test('a run that hangs is told with what it holds up, and is gone once it is can
   expect(await hanging()).toEqual([])
 })
 
-test('runs that take as long as ever do not hang, nor does a first one that holds nobody up', async () => {
+test('runs of normal duration and first runs that block nothing are not reported as hanging', async () => {
   bed = new Bed()
   bed.handle('long', () => bed.sleep(30 * MINUTE))
   await bed.start()
@@ -56,7 +56,7 @@ test('runs that take as long as ever do not hang, nor does a first one that hold
   }
 })
 
-test('jobs of one handler that hang are told together, and a first run by what passes behind it', async () => {
+test('hanging runs are grouped by handler, and a first run is reported if it blocks occurrences', async () => {
   bed = new Bed()
   let hangs = false
   bed.handle('fetch', () => (hangs ? new Promise(() => undefined) : bed.sleep(100)))
@@ -77,7 +77,7 @@ test('jobs of one handler that hang are told together, and a first run by what p
   expect(textOf(second)).toMatch(/^10 runs of fetch have been running for 90 s; a run usually takes 100 ms/)
 })
 
-test('when a task succeeded last is known as long as it is there, though none of its runs is kept', async () => {
+test('a task keeps its last success time even without run history', async () => {
   bed = new Bed(SHORT_SEGMENTS)
   let hangs = false
   bed.handle('backup', () => (hangs ? new Promise(() => undefined) : bed.sleep(10_000)))

@@ -1,4 +1,4 @@
-/** Runs that are carried out by a service of the test's own, on the loopback, in real time. */
+/** Tests HTTP handlers in real time against a loopback server. */
 
 import { createHmac } from 'node:crypto'
 import { once } from 'node:events'
@@ -67,7 +67,7 @@ function status(code: number, headers: Record<string, string> = {}, body = ''): 
 
 const json = status(200, { 'content-type': 'application/json' }, '{"width":100}')
 
-test('a run is a signed POST with its key, and the answer is its result', async () => {
+test('a run sends a signed POST with its idempotency key, and the response is its result', async () => {
   answer = json
   const run = await ran({ payload: { file: 'Ä.png' }, guarantee: 'exactly-once' })
   expect([run.state, run.result]).toEqual(['completed', { width: 100 }])
@@ -85,7 +85,7 @@ test('a run is a signed POST with its key, and the answer is its result', async 
   expect(createHmac('sha256', SECRET).update(`${at}\n${key}\n${fence}\n${body}`).digest('hex')).toBe(mac)
 })
 
-test('a text is a result, too, and so is nothing', async () => {
+test('text and empty responses are valid results', async () => {
   answer = status(200, { 'content-type': 'text/plain' }, 'done')
   expect((await ran()).result).toBe('done')
   answer = status(204)
@@ -109,7 +109,7 @@ test.each([
   expect(new Set(received.map(({ headers }) => headers['idempotency-key']))).toEqual(new Set([run.id]))
 })
 
-test('a busy service is left alone until it says, by all runs, and that counts no attempt', async () => {
+test('Retry-After delays all runs without consuming an attempt', async () => {
   answer = (request, response, count) =>
     (count === 1 ? status(429, { 'retry-after': '1' }) : json)(request, response, count)
   const first = ran()
@@ -120,7 +120,7 @@ test('a busy service is left alone until it says, by all runs, and that counts n
   expect(Math.min(...others) - busy).toBeGreaterThan(950)
 })
 
-test('a service that does not answer is given up, at its own time limit or at that of the task', async () => {
+test('a request is aborted at the handler timeout or the task timeout', async () => {
   let closed = 0
   answer = (_, response) => void response.once('close', () => closed++)
   const slow = await ran({ retry: false })
@@ -157,17 +157,20 @@ test.each([
     'failed',
     /HTTP 503/,
   ],
-] as const)('of an at-most-once run one request is sent, also if it %s', async (_, end, state, why) => {
-  answer = json
-  // Now there is a connection that was used before.
-  await ran()
-  answer = (request, response, count) => void (count === 2 ? end(response) : json(request, response, count))
-  const run = await ran({ guarantee: 'at-most-once', retry: false })
-  expect([run.state, received.length]).toEqual([state, 2])
-  expect(run.error?.message).toMatch(why)
-})
+] as const)(
+  'an at-most-once run sends only one request, even if the request %s',
+  async (_, end, state, why) => {
+    answer = json
+    // Leave a reusable connection in the pool.
+    await ran()
+    answer = (request, response, count) => void (count === 2 ? end(response) : json(request, response, count))
+    const run = await ran({ guarantee: 'at-most-once', retry: false })
+    expect([run.state, received.length]).toEqual([state, 2])
+    expect(run.error?.message).toMatch(why)
+  },
+)
 
-test('an at-most-once run waits for a service that is starting, as nothing has reached it', async () => {
+test('an at-most-once run retries a refused connection, because no request was sent', async () => {
   answer = json
   const { port } = url()
   server.close()
@@ -178,7 +181,7 @@ test('an at-most-once run waits for a service that is starting, as nothing has r
   expect(received).toHaveLength(1)
 })
 
-test('an at-most-once run has failed if there was no secure connection, as nothing has reached the service', async () => {
+test('an at-most-once run ends as failed, not unknown, if the TLS handshake fails', async () => {
   const file = (name: string): Buffer =>
     readFileSync(new URL(`../http/certificates/${name}`, import.meta.url))
   const options = { cert: file('first.cert.pem'), key: file('first.key.pem') }
@@ -195,7 +198,7 @@ function beginOnly(response: ServerResponse): void {
   response.writeHead(200, { 'content-length': 100 }).write('a part', () => response.socket?.destroy())
 }
 
-test('wrong answers and places are refused with the reason', async () => {
+test('invalid responses, URLs and options are rejected with the reason', async () => {
   answer = status(200, { 'content-type': 'application/json' }, '{')
   expect((await ran()).error?.message).toMatch(
     /^The response has a JSON content type, but its body is not valid JSON/,
@@ -216,7 +219,7 @@ test('wrong answers and places are refused with the reason', async () => {
   wrong(url(), { grace: 1 })
 })
 
-test('a wait is read as seconds or as a date, and is neither endless nor none', () => {
+test('Retry-After is parsed as seconds or a date, and clamped', () => {
   expect(retryAfterMs(undefined)).toBeUndefined()
   expect(retryAfterMs('soon')).toBeUndefined()
   expect(retryAfterMs('2')).toBe(2000)

@@ -1,6 +1,6 @@
 /**
- * Whatever happens to a node, its tasks in order begin one after the other, and all of them are carried out: with processes that die, with
- * hardly any room in memory, and with handlers that fail. The judge knows what the handlers did, and in which order calls were answered.
+ * All `inOrder` tasks must run in FIFO order despite crashes, memory pressure and failing handlers. The checker records
+ * handler invocations and the order of acknowledgements.
  */
 
 import { expect, test } from 'vitest'
@@ -12,7 +12,7 @@ const SEEDS = 25
 const STEPS = 60
 const TENANTS = ['acme', 'zeta']
 
-/** So little room that most of what waits has to leave memory. */
+/** Limits so small that most waiting tasks are evicted from memory. */
 const SMALL = {
   ...SHORT_SEGMENTS,
   dueLoader: { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 12, pageMax: 3 },
@@ -26,13 +26,13 @@ interface Payload {
   readonly fails: number
 }
 
-/** The tasks of each tenant in their order, all attempts, and when each task had ended. */
+/** Records each tenant's task order, all attempts, and the end time of each task. */
 class Judge {
   readonly tasks = new Map<string, string[]>(TENANTS.map(tenant => [tenant, []]))
   readonly attempts: Array<{ readonly task: string; readonly at: number }> = []
   readonly ends = new Map<string, number>()
 
-  /** Tasks that began before one that comes first had ended. */
+  /** The tasks that started before an earlier task had ended. */
   get overtaken(): string[] {
     return [...this.tasks.values()].flatMap(tasks =>
       this.attempts.flatMap(({ task, at }) => {
@@ -79,7 +79,7 @@ async function play(seed: number): Promise<Judge> {
     else await bed.clock.advanceBy(below(200))
   }
   await bed.clock.advanceBy(120_000)
-  // Two processes have died under these, so they are given up.
+  // These runs failed as poison after two crashes.
   for (const { task, endedAt } of await bed.done(listed(bed.node.runs({ state: 'failed' }))))
     judge.ends.set(task, Math.floor(endedAt ?? 0) - BEGAN_AT)
   expect((await bed.done(bed.node.status())).runs).toMatchObject({ queued: 0, running: 0 })
@@ -87,7 +87,7 @@ async function play(seed: number): Promise<Judge> {
   return judge
 }
 
-test('tasks in order begin one after the other, over crashes and with little memory', async () => {
+test('inOrder tasks run in FIFO order despite crashes and memory pressure', async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const judge = await play(seed)
     expect(judge.overtaken, `seed ${seed}`).toEqual([])

@@ -1,4 +1,4 @@
-/** Who has the turn among tasks in order gives it back, whatever is done with it by hand, by clocks, and for want of room. */
+/** An `inOrder` queue must not get stuck after manual commands, clock changes or capacity limits. */
 
 import { expect, test } from 'vitest'
 import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
@@ -6,7 +6,7 @@ import { Bed, SHORT_SEGMENTS } from './bed.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const
 
-/** The payload says how long a run takes, ms. */
+/** Starts a node whose handler sleeps for the number of ms in the payload. */
 async function started(...options: ConstructorParameters<typeof Bed>): Promise<Bed> {
   const bed = new Bed(...options)
   bed.handle('sync', ({ payload }) => bed.sleep(Number(payload ?? 0)))
@@ -14,7 +14,7 @@ async function started(...options: ConstructorParameters<typeof Bed>): Promise<B
   return bed
 }
 
-test.each(['30s', '1d'])('a task that is triggered %s before its instant holds nobody up', async after => {
+test.each(['30s', '1d'])('an inOrder task triggered %s early does not block the queue', async after => {
   const bed = await started()
   const later = await bed.done(bed.node.schedule({ ...TASK, after }))
   await bed.done(bed.node.trigger(later.id))
@@ -26,7 +26,7 @@ test.each(['30s', '1d'])('a task that is triggered %s before its instant holds n
   await bed.stop()
 })
 
-test('a paused task that is triggered lets others go on after it', async () => {
+test('triggering a paused inOrder task does not block the queue', async () => {
   const bed = await started()
   const paused = await bed.done(bed.node.schedule({ ...TASK, after: 500 }))
   await bed.done(bed.node.pause(paused.id))
@@ -39,7 +39,7 @@ test('a paused task that is triggered lets others go on after it', async () => {
   await bed.stop()
 })
 
-test('one that is paused while it has the turn, and waits for room, is passed over', async () => {
+test('the first task in the queue is skipped if it is paused while waiting for capacity', async () => {
   const dispatcher = { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 }
   const bed = await started({ ...SHORT_SEGMENTS, dispatcher }, { concurrency: 1 })
   await bed.done(bed.node.schedule(Array.from({ length: 8 }, () => ({ name: 'sync', payload: 100 }))))
@@ -55,7 +55,7 @@ test.each([
   ['waits', 1, {}],
   ['runs', 0, {}],
   ['runs, for later', 0, { tenant: 'acme', inOrder: true, after: '30s' }],
-])('a task that %s gets another definition, and the others go on', async (_, at, other) => {
+])('replacing a task that %s does not block the queue', async (_, at, other) => {
   const bed = await started()
   const tasks = await bed.done(bed.node.schedule([{ ...TASK, payload: 1000 }, TASK, TASK]))
   await bed.clock.advanceBy(100)
@@ -69,7 +69,7 @@ test.each([
   await bed.stop()
 })
 
-test('a failed one that is tried again by hand waits for one between its attempts, also after a restart', async () => {
+test('a manual retry waits for a task in retry backoff, even across a restart', async () => {
   const bed = new Bed()
   const told: string[] = []
   bed.handle('sync', ({ payload, attempt }) => {
@@ -92,7 +92,7 @@ test('a failed one that is tried again by hand waits for one between its attempt
   await bed.stop()
 })
 
-test('a clock that is set back by two hours while the node is away stops no new task', async () => {
+test('setting the clock back during downtime does not block new inOrder tasks', async () => {
   const bed = await started()
   await bed.done(bed.node.schedule([100, 100, 100].map(payload => ({ ...TASK, payload }))))
   await bed.clock.advanceBy(50)
@@ -105,7 +105,7 @@ test('a clock that is set back by two hours while the node is away stops no new 
   await bed.stop()
 })
 
-test('tasks that sleep for long in their turn leave memory, and others have room', async () => {
+test('inOrder tasks in a long sleep are evicted from memory to make room for other tasks', async () => {
   const dueLoader = { ...DEFAULT_OPTIONS.dueLoader, loadedMax: 20, pageMax: 3 }
   const bed = new Bed({ ...SHORT_SEGMENTS, dueLoader })
   bed.handle('sync', run => run.sleep('3h'))
@@ -114,7 +114,7 @@ test('tasks that sleep for long in their turn leave memory, and others have room
   for (let i = 0; i < 40; i++) await bed.done(bed.node.schedule({ ...TASK, tenant: `t${i}` }))
   await bed.clock.advanceBy(10_000)
   const later = await bed.done(bed.node.schedule({ name: 'other', after: '10m' }))
-  // Others come after it, so that it goes to the disk.
+  // Additional tasks force the delayed task to be flushed to the index.
   for (let i = 0; i < 10; i++) await bed.done(bed.node.schedule({ name: 'other' }))
   await bed.clock.advanceBy(3_600_000)
   expect(bed.startsOf(later.id)).toHaveLength(1)
@@ -124,7 +124,7 @@ test('tasks that sleep for long in their turn leave memory, and others have room
   await bed.stop()
 })
 
-test('a limit of waiting runs for each tenant counts those that wait for others', async () => {
+test('the per-tenant waiting limit counts tasks in the inOrder queue', async () => {
   const bed = new Bed()
   await bed.start()
   bed.node.handle('sync', () => bed.sleep(10_000), { limit: { waiting: 3, per: 'tenant' } })

@@ -1,4 +1,4 @@
-/** Tasks with `inOrder` of one handler and tenant run one after the other, whatever happens to them. */
+/** Tasks with `inOrder` run sequentially for each handler and tenant. */
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -15,7 +15,7 @@ async function start(options: Parameters<typeof createNode>[0]): Promise<Node> {
 
 const QUICK = { kind: 'fixed', base: 20, max: 3 } as const
 
-test('runs the tasks of each tenant one after the other, also while one of them waits for its next attempt', async () => {
+test('inOrder tasks of a tenant run sequentially, even during retry backoff', async () => {
   const told = new Map<string, string[]>()
   const running = new Map<string, number>()
   let together = 0
@@ -55,7 +55,7 @@ test('runs the tasks of each tenant one after the other, also while one of them 
   expect(together).toBeGreaterThan(1)
 })
 
-test('keeps the order over a restart, with a task that waits for its next attempt at the head', async () => {
+test('the order survives a restart while the first task waits for a retry', async () => {
   const dataDir = await mkdtemp(join(tmpdir(), 'carillon-order-'))
   onTestFinished(() => rm(dataDir, { recursive: true }))
   const told: number[] = []
@@ -65,7 +65,7 @@ test('keeps the order over a restart, with a task that waits for its next attemp
       if (n === 0 && told.length === 1) throw new Error('not yet')
     },
   }
-  // The next attempt is to come after the restart, however slow the machine is.
+  // The retry must be due after the restart, even on a slow machine.
   const from = performance.now()
   await (await start({ dataDir, handlers })).close()
   const base = Math.ceil(3000 + 5 * (performance.now() - from))
@@ -87,7 +87,7 @@ test('keeps the order over a restart, with a task that waits for its next attemp
   expect(told).toEqual([0, ...Array.from({ length: 31 }, (_, n) => n)])
 })
 
-test('lets the next one begin once the one before is cancelled, and passes over one that is paused', async () => {
+test('cancelled and paused inOrder tasks do not block later tasks', async () => {
   const told: string[] = []
   const node = await start({
     handlers: { sync: ({ payload }: Run<string>) => void told.push(payload), hang: () => sleep(60_000) },
@@ -113,7 +113,7 @@ test('lets the next one begin once the one before is cancelled, and passes over 
   expect(told).toEqual(['last', 'later'])
 })
 
-test('a key counts for each tenant, and is found by its name', async () => {
+test('keys of inOrder tasks are deduplicated per tenant', async () => {
   const node = await start({ handlers: { sync: () => sleep(100) } })
   const task = { name: 'sync', key: 'order 17', inOrder: true }
   const [a, again, b] = await node.schedule([
@@ -126,7 +126,7 @@ test('a key counts for each tenant, and is found by its name', async () => {
   expect(b?.id).not.toBe(a?.id)
 })
 
-test('refuses what can not run in order', async () => {
+test('inOrder requires a tenant and rejects every and id', async () => {
   const node = await start({ handlers: { sync: () => undefined } })
   const task = { name: 'sync', inOrder: true } as const
   await expect(node.schedule(task)).rejects.toThrow(/inOrder is true\. Expected `tenant` to be set/)
@@ -138,7 +138,7 @@ test('refuses what can not run in order', async () => {
   )
 })
 
-test('a run by hand takes its turn, and gives it back though its task is for later', async () => {
+test('triggering a future inOrder task does not block the queue', async () => {
   const told: string[] = []
   const node = await start({ handlers: { sync: ({ payload }: Run<string>) => void told.push(payload) } })
   const of = (payload: string) => ({ name: 'sync', payload, tenant: 'acme', inOrder: true })

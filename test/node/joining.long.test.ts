@@ -1,4 +1,4 @@
-/** Who comes into a mesh over real connections on this machine's loopback, by a secret or a token, and who does not. */
+/** Tests mesh admission by secret and by token over real loopback connections. */
 
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -23,8 +23,8 @@ afterEach(() => all.close())
 
 const start = (wanted: Wanted): Promise<Made> => all.start(wanted)
 
-describe('a stranger', () => {
-  test('with another secret is not let in, and both sides are told why', async () => {
+describe('a new node', () => {
+  test('with a wrong secret is rejected, and both sides report the reason', async () => {
     const member = await start({ name: 'a' })
     const stranger = await start({ name: 'b', to: [member.address], secret: 'what nobody else knows' })
     await eventually(() => stranger.refusals.includes('SECRET_DIFFERS'), 'the stranger is told')
@@ -34,13 +34,13 @@ describe('a stranger', () => {
     await expect(stranger.node.schedule({ name: 'work' })).rejects.toMatchObject(refused)
   })
 
-  test('who joins without a secret is told what to do', async () => {
+  test('fails with INVALID if it joins without a secret', async () => {
     const member = await start({ name: 'a' })
     const joined = start({ name: 'b', to: [member.address], secret: undefined })
     await expect(joined).rejects.toMatchObject({ code: 'INVALID', field: 'mesh.secret' })
   })
 
-  test('an address that is taken is refused with it', async () => {
+  test('fails with LISTEN_FAILED if its address is in use', async () => {
     const member = await start({ name: 'a' })
     const again = start({ name: 'b', address: member.address })
     await expect(again).rejects.toMatchObject({
@@ -51,7 +51,7 @@ describe('a stranger', () => {
 })
 
 describe('a join token', () => {
-  test('lets one node in, tells it the secret for its next start, and is used up then', async () => {
+  test('admits only one node, which stores the secret for its next start', async () => {
     const member = await start({ name: 'a' })
     const token = await member.node.token({ ttl: '1m' })
     const joined = await start({ name: 'b', to: [token], secret: undefined })
@@ -65,7 +65,7 @@ describe('a join token', () => {
     await eventually(() => late.refusals.includes('TOKEN_REFUSED'), 'the second to use it is refused')
   })
 
-  test('of a node that is alone there is none, and none for longer than a week', async () => {
+  test('cannot be created by a standalone node or last longer than a week', async () => {
     const alone = all.add(await createNode({ handlers: { work: (_: Run<unknown>) => '' } }))
     await expect(alone.token()).rejects.toMatchObject({ code: 'CONFLICT' })
     await expect(alone.token({ ttl: '8d' })).rejects.toMatchObject({ code: 'INVALID', field: 'ttl' })
@@ -73,7 +73,7 @@ describe('a join token', () => {
 })
 
 describe('a mesh whose first node was given no secret', () => {
-  test('makes one, keeps it for its owner alone, and takes it up at the next start', async () => {
+  test('generates a secret, stores it with mode 0600 and reuses it after a restart', async () => {
     const path = join(all.directory, 'a', 'MESH_SECRET')
     const first = await start({ name: 'a', secret: undefined })
     const text = await readFile(path, 'utf8')

@@ -18,8 +18,8 @@ async function startWith(history: Partial<typeof DEFAULT_OPTIONS.store.history> 
 beforeEach(() => startWith())
 afterEach(() => bed.stop())
 
-describe('a key', () => {
-  test('makes one task of many calls, in one turn and later', async () => {
+describe('a deduplication key', () => {
+  test('creates one task for concurrent and later calls', async () => {
     const task = { name: 'quick', key: 'order-17', payload: 1 } as const
     const made = await bed.done(bed.node.schedule([task, task]))
     const again = await bed.done(bed.node.schedule(task))
@@ -29,7 +29,7 @@ describe('a key', () => {
     expect(bed.entered).toHaveLength(1)
   })
 
-  test('is refused until its time to live is over, counted from the end, and then makes a new task', async () => {
+  test('deduplicates until keyTtl after the task ends, and then creates a new task', async () => {
     const task = { name: 'quick', key: 'order-17', keyTtl: '10m', payload: 1 } as const
     const first = await bed.done(bed.node.schedule(task))
     await bed.done(first.result())
@@ -45,7 +45,7 @@ describe('a key', () => {
     expect(new Set(bed.entered.map(each => each.key)).size).toBe(2)
   })
 
-  test('is remembered across a crash, and forgotten in time also while nobody is there', async () => {
+  test('survives a crash and expires during downtime', async () => {
     const task = { name: 'quick', key: 'order-17', keyTtl: '1h' } as const
     await bed.done((await bed.done(bed.node.schedule(task))).result())
     bed.crash()
@@ -57,7 +57,7 @@ describe('a key', () => {
     expect(bed.entered).toHaveLength(2)
   })
 
-  test('of a task that waits or is dead is taken too', async () => {
+  test('also deduplicates against waiting and dead tasks', async () => {
     const waiting = { name: 'quick', key: 'a', after: '1h' } as const
     await bed.done(bed.node.schedule(waiting))
     expect((await bed.done(bed.node.schedule(waiting))).status).toBe('exists')
@@ -69,7 +69,7 @@ describe('a key', () => {
     expect(bed.entered).toHaveLength(1)
   })
 
-  test('of another name, and another key, is another task', async () => {
+  test('is scoped to the handler name', async () => {
     const ids = await bed.done(
       bed.node.schedule([
         { name: 'quick', key: 'a' },
@@ -81,8 +81,8 @@ describe('a key', () => {
   })
 })
 
-describe('what ended', () => {
-  test('is found after its task has gone from the list of ended ones', async () => {
+describe('retention', () => {
+  test('a run stays available after its task leaves the list of ended tasks', async () => {
     await bed.stop()
     await startWith({ completedMax: 3 })
     const ids = ['a', 'b', 'c', 'd', 'e']
@@ -94,7 +94,7 @@ describe('what ended', () => {
       expect(await bed.done(bed.node.runs(id))).toMatchObject([{ state: 'completed', result: id }])
   })
 
-  test('is kept by age, and so are results', async () => {
+  test('results expire by age', async () => {
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', payload: 7 }))
     await bed.clock.advanceBy(2 * 86_400_000)
     expect(await bed.done(task.result())).toBe(7)
@@ -102,7 +102,7 @@ describe('what ended', () => {
     await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })
 
-  test('survives a crash', async () => {
+  test('results survive a crash', async () => {
     const task = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', payload: { n: 7 } }))
     await bed.done(task.result())
     bed.crash()
@@ -110,7 +110,7 @@ describe('what ended', () => {
     expect(await bed.done(bed.node.runs('a'))).toMatchObject([{ state: 'completed', result: { n: 7 } }])
   })
 
-  test('a busy handler pushes out neither failures nor what other handlers did', async () => {
+  test('a busy handler evicts neither failures nor the results of other handlers', async () => {
     await bed.stop()
     await startWith({ completedMax: 3, deadMax: 3 })
     bed.handle('other', () => 'still here')
@@ -126,7 +126,7 @@ describe('what ended', () => {
     ])
   })
 
-  test('the dead are kept by count, and can then no longer be driven again', async () => {
+  test('dead tasks beyond deadMax are dropped and cannot be retried', async () => {
     await bed.stop()
     await startWith({ deadMax: 2 })
     for (const id of ['a', 'b', 'c']) {
@@ -139,7 +139,7 @@ describe('what ended', () => {
     expect((await bed.done(bed.node.status())).tasks.dead).toBe(2)
   })
 
-  test('a start that finds too many dead drops the oldest, and goes on', async () => {
+  test('startup drops the oldest dead tasks beyond deadMax', async () => {
     await bed.stop()
     await startWith({ deadMax: 2 })
     for (const id of ['a', 'b', 'c', 'd']) {
@@ -154,7 +154,7 @@ describe('what ended', () => {
     expect(await bed.done(bed.node.task('b'))).toBeNull()
   })
 
-  test('all of the dead are found, each once, also while some of them go', async () => {
+  test('pagination returns each dead task once while some are being removed', async () => {
     const ids = Array.from({ length: 1100 }, (_, i) => `d${i}`)
     await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'fails', retry: false }))))
     await bed.clock.advanceBy(1000)
@@ -168,13 +168,13 @@ describe('what ended', () => {
       const page = await bed.done(node.taskPage({ state: 'dead' }, { after, limit: 300 }))
       seen.push(...page.tasks.map(each => each.id))
       after = page.after ?? undefined
-      // The last that was seen goes: the next page begins behind where it was.
+      // Remove the task at the cursor. The next page must still start after it.
       await bed.done(bed.node.cancel(page.tasks.at(-1)?.id as string))
     } while (after !== undefined)
     expect(seen.sort()).toEqual([...ids].sort())
   })
 
-  test('the dead are kept for a month', async () => {
+  test('dead tasks are kept for 30 days', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry: false }))
     await bed.clock.advanceBy(50)
     await bed.away(29 * 86_400_000)
@@ -185,7 +185,7 @@ describe('what ended', () => {
     expect(await bed.done(listed(bed.node.tasks({ state: 'dead' })))).toEqual([])
   })
 
-  test('of a recurring task the newest runs come first, also after a crash', async () => {
+  test('the runs of a recurring task are listed newest first, even after a crash', async () => {
     await bed.stop()
     await startWith({ perTaskMax: 3 })
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', every: '1s' }))
@@ -199,7 +199,7 @@ describe('what ended', () => {
     expect((await bed.done(bed.node.runs('a', { limit: 3 }))).map(each => each.id)).toEqual(kept.toReversed())
   })
 
-  test('without a result has none; null is one', async () => {
+  test('an undefined result is omitted, and a null result is kept', async () => {
     bed.handle('nothing', () => undefined)
     bed.handle('null', () => null)
     await bed.done(
@@ -216,7 +216,7 @@ describe('what ended', () => {
   })
 })
 
-test('a failed run that lies in the index is driven again, though its record leaves memory while it is read', async () => {
+test('a failed run in the index can be retried even if its task is evicted during the read', async () => {
   await bed.stop()
   bed = new Bed(SHORT_SEGMENTS)
   let fails = true

@@ -1,4 +1,4 @@
-/** In a mesh, tasks that ask for a label run where a worker states it, and nowhere else. */
+/** In a mesh, a task with a label runs only on workers that declare the label. */
 
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode, defineHandler, type Node, type Run } from '../../src/index.ts'
@@ -25,7 +25,7 @@ async function nodeWith(
   return node as unknown as Node
 }
 
-test('a task with a label waits until a node of the mesh has it, and says so', async () => {
+test('a labelled task is reported as having no worker until a node with the label joins', async () => {
   const plain: string[] = []
   const special: string[] = []
   const node = await nodeWith(undefined, plain)
@@ -39,7 +39,7 @@ test('a task with a label waits until a node of the mesh has it, and says so', a
   const other = await nodeWith(['gpu', 'eu'], special, node.address)
   await task.result()
   expect([plain, special]).toEqual([['work'], ['work']])
-  // Those without a label run anywhere.
+  // Tasks without a label run on any node.
   const more = await other.schedule(
     Array.from({ length: 20 }, (_, i) => ({ name: 'work', label: i % 2 === 0 ? 'eu' : undefined })),
   )
@@ -61,7 +61,7 @@ test('a broadcast runs once in each process that has the handler', async () => {
   await expect(node.broadcast({ name: 'work', key: 'once' })).rejects.toMatchObject({ field: 'key' })
   await expect(node.broadcast({ name: 'plain' })).rejects.toThrow(/broadcast: true/)
   expect((await node.status()).handlers).toEqual(['plain', 'plain@gpu', 'work', 'work@gpu'])
-  // The same request again makes no further run.
+  // Repeating the request creates no additional runs.
   const again = { requestId: 'empty-1' }
   const [first, second] = [
     await node.broadcast({ name: 'work' }, again),
@@ -70,14 +70,14 @@ test('a broadcast runs once in each process that has the handler', async () => {
   expect(second.map(({ id }) => id).toSorted()).toEqual(first.map(({ id }) => id).toSorted())
 })
 
-test('a run with a label goes to a free node while this one is busy with others', async () => {
+test('a labelled run goes to an idle node while the local node is busy', async () => {
   const open: Array<() => void> = []
   const hold = (): Promise<void> => new Promise(resolve => open.push(resolve))
   const [here, there] = [[], []] as string[][]
   const node = await nodeWith(['gpu'], here as string[], undefined, run =>
     run.payload === 'long' ? hold() : undefined,
   )
-  // Both places of this process are taken.
+  // Occupy both slots of this process.
   const long = await node.schedule([1, 2].map(() => ({ name: 'work', payload: 'long' })))
   await eventually(() => open.length === 2, 'both run')
   await nodeWith(['gpu'], there as string[], node.address)

@@ -1,4 +1,4 @@
-/** Labels at a node that is alone. */
+/** Tests labels on a standalone node. */
 
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
 
-test('the places of a handler count for all of its labels together, also in threads', async () => {
+test('all labels of a handler share its concurrency, and labels work in threads', async () => {
   let running = 0
   let most = 0
   const node = await createNode({
@@ -37,7 +37,7 @@ test('the places of a handler count for all of its labels together, also in thre
   expect(await (await node.schedule({ name: 'away', label: 'b' })).result()).toBe('away')
 })
 
-test('a wrong label is refused', async () => {
+test('an invalid label is rejected', async () => {
   const twice = await createNode({ log: false, labels: ['a', 'a'], handlers: { one: () => 1 } })
   onTestFinished(() => twice.close({ graceMs: 0 }))
   await expect(twice.schedule({ name: 'one', label: 'a b' })).rejects.toMatchObject({

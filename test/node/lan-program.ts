@@ -1,6 +1,6 @@
 /**
- * Nodes that find each other by mdns, each on a machine of its own on one LAN (namespaces.ts): what lan.long.test.ts runs. It
- * prints a line for each step, and ends with an error at the first that fails.
+ * The program behind lan.long.test.ts. Nodes in separate network namespaces (namespaces.ts) discover each other through
+ * mDNS. The program prints each step and exits with an error at the first failure.
  */
 
 import assert from 'node:assert/strict'
@@ -60,7 +60,7 @@ assert.notEqual(await allLive(day, 'two others found one of their own'), mesh)
 for (const { said } of [...night, ...day]) assert.deepEqual(said.refused, [])
 console.log('the two know nothing of each other')
 
-// In place of the one that is killed another comes, twice: so it finds one that was never told an address itself.
+// Replace a killed node twice, so that a new node discovers a peer that was itself never given an address.
 let live = night
 for (const number of [5, 6]) {
   live[0]?.kill()

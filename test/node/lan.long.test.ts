@@ -1,4 +1,6 @@
-/** Nodes that find each other by mdns on a LAN of machines: Linux, with unshare, ip and nft; root, or user namespaces. */
+/**
+ * Tests mDNS discovery on a virtual LAN. Requires Linux with unshare, ip and nft, and either root or user namespaces.
+ */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -33,7 +35,7 @@ test.each([
   [{ join: ['mdns'] }, 'listen', 'requires listen'],
   [{ listen: '127.0.0.1:0', join: ['mdns'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'],
   [{ listen: '127.0.0.1:0', join: ['mdns:7400'] }, 'join[0]', '"mdns" without a port'],
-])('%j is refused with what to do', async (options, field, message) => {
+])('the options %j are rejected with a remedy', async (options, field, message) => {
   await expect(createNode(options)).rejects.toMatchObject({
     code: 'INVALID',
     field,

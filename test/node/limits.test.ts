@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
 import { meshOf } from '../testing/meshes.ts'
 
-test('runs with a label are under the limit of their handler, together with the others', async () => {
+test('labelled and unlabelled runs share the limit of their handler', async () => {
   let running = 0
   let most = 0
   const node = await createNode({
@@ -25,7 +25,7 @@ test('runs with a label are under the limit of their handler, together with the 
   expect((await node.status()).limits).toMatchObject([{ name: 'work', concurrency: 2 }])
 })
 
-test('a run is not late that a rate holds back, or whose task was made after its instant', async () => {
+test('a run does not count as late if it was rate limited or scheduled in the past', async () => {
   const mesh = await meshOf({ handlers: { quick: () => undefined } })
   const { node } = mesh
   node.handle('work', () => undefined, { limit: { rate: '1/3s' } })

@@ -1,4 +1,4 @@
-/** Where a node listens when the port that it would have is taken: the default may move, what was promised may not. */
+/** If its port is in use, a node may replace the default port but not a configured one. */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,7 +15,7 @@ const mesh = { secret: SECRET }
 let holder: Server
 let all: LoopbackNodes
 
-/** Whoever has the default port, this test or somebody else: it is taken. */
+/** Ensures that the default port is in use, by this test or by another process. */
 beforeAll(async () => {
   holder = createServer()
   await new Promise<void>(resolve => {
@@ -36,13 +36,13 @@ function portOf(address: string | undefined): number {
   return Number(address?.split(':').at(-1))
 }
 
-test('a node that was told no port takes a free one, says which, and is found there', async () => {
+test('a node without a configured port falls back to a free port and advertises it', async () => {
   const node = all.add(await createNode({ listen: '127.0.0.1', mesh, network: 'local' }))
   expect(node.address).toMatch(/^127\.0\.0\.1:\d+$/)
   expect(portOf(node.address)).not.toBe(DEFAULT_PORT)
   const own = (await node.status()).mesh?.stores.map(({ addresses }) => addresses)
   expect(own).toEqual([[node.address]])
-  // It has no data directory, and says so; what it takes it acknowledges all the same.
+  // The node has no data directory, but it still acknowledges tasks.
   expect(await node.schedule({ name: 'work', after: '1h' })).toMatchObject({ copies: 1 })
   const other = await all.start({ name: 'b', to: [node.address as string] })
   await eventually(async () => (await liveOf(other)) === 2, 'two live nodes')
@@ -51,7 +51,7 @@ test('a node that was told no port takes a free one, says which, and is found th
 test.each([
   ['names its port', { listen: `127.0.0.1:${DEFAULT_PORT}` }],
   ['has told others where it is', { listen: '127.0.0.1', advertise: 'a.example' }],
-])('a node that %s is refused, and leaves no thread', async (_, options) => {
+])('a node that %s fails with LISTEN_FAILED and leaks no thread', async (_, options) => {
   const thread = new Promise<Thread>(resolve => process.once('worker', resolve))
   await expect(createNode({ ...options, mesh })).rejects.toMatchObject({
     code: 'LISTEN_FAILED',
@@ -61,12 +61,12 @@ test.each([
   if (threadId !== -1) await once(await thread, 'exit')
 })
 
-test('a node that is alone has no address', async () => {
+test('a standalone node has no address', async () => {
   const alone = all.add(await createNode())
   expect(alone.address).toBeUndefined()
 })
 
-test('carillon up says which port was taken, and goes on', async () => {
+test('carillon up reports that the default port is in use and picks another', async () => {
   const argv = ['up', '--memory', '--http', 'off', '--listen', '127.0.0.1', '--for', '100ms']
   const child = spawn(process.execPath, [MAIN, ...argv], { env: { ...process.env, NO_COLOR: '1' } })
   let out = ''

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test } from 'vitest'
 import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
-/** Lists of tasks: what runs, what waits to, and how the latest runs ended. */
+/** Tests the states and last-run summaries in task lists. */
 
 let bed: Bed
 afterEach(() => bed.stop())
@@ -12,8 +12,8 @@ const ids = async (filter: Parameters<typeof bed.node.tasks>[0]): Promise<string
 describe.each([
   ['the journal', {}],
   ['the index', SHORT_SEGMENTS],
-])('of tasks in %s:', (_, options) => {
-  test('those run whose handler is entered; what is queued or tried again later is scheduled', async () => {
+])('listing tasks in %s:', (_, options) => {
+  test('a task is running only while its handler executes, and scheduled while queued or retrying', async () => {
     bed = new Bed(options, { concurrency: 2 })
     bed.handle('long', () => bed.sleep(60_000))
     bed.handle('fails', () => {
@@ -43,7 +43,7 @@ describe.each([
     expect(await ids({ state: 'scheduled' })).toContain('again')
   })
 
-  test('a recurring one tells how its last run ended, and how many have failed in a row', async () => {
+  test('a recurring task shows its last outcome and its consecutive failures', async () => {
     let isBroken = false
     bed = new Bed(options)
     bed.handle('report', () => {

@@ -1,4 +1,4 @@
-/** Processes of one host that find each other at its well-known port: real ones, that are killed. */
+/** Tests discovery through a well-known port on one host, with real processes that are killed. */
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
@@ -47,13 +47,13 @@ async function allLive(nodes: readonly NodeProcess[], what: string): Promise<voi
   expect(meshesOf(nodes).size).toBe(1)
 }
 
-describe('processes that were told nothing but a secret and local', { timeout: 600_000 }, () => {
-  test('found one mesh together, and newcomers find it whoever was killed', async () => {
+describe('processes with only a secret and join: local', { timeout: 600_000 }, () => {
+  test('form one mesh that new nodes can join after any node is killed', async () => {
     let nodes = ['a', 'b', 'c'].map(name => start(name))
     await allLive(nodes, 'three that started at once are live')
     const [mesh] = meshesOf(nodes)
     expect(new Set(nodes.map(({ said }) => said.address)).size).toBe(3)
-    // Each in turn: so whoever holds the port is among them.
+    // Kill each node in turn, which includes the holder of the port.
     for (const [at, name] of ['d', 'e', 'f'].entries()) {
       nodes[0]?.kill()
       const next = start(name)
@@ -66,7 +66,7 @@ describe('processes that were told nothing but a secret and local', { timeout: 6
     await client.close()
   })
 
-  test('that all were killed go on as the mesh that they were', async () => {
+  test('restore the same mesh after all are killed', async () => {
     const nodes = [start('a'), start('b')]
     await allLive(nodes, 'both are live')
     const [mesh] = meshesOf(nodes)
@@ -76,7 +76,7 @@ describe('processes that were told nothing but a secret and local', { timeout: 6
     expect(meshesOf(again)).toEqual(new Set([mesh]))
   })
 
-  test('found none where another program has the port, and say so', async () => {
+  test('report that another program holds the port, and bootstrap once it is free', async () => {
     const server = createServer(socket => {
       socket.on('error', () => undefined).end('no node\n', () => socket.destroy())
     })
@@ -91,7 +91,7 @@ describe('processes that were told nothing but a secret and local', { timeout: 6
     await eventually(() => node.said.mesh !== undefined, 'it has the port now')
   })
 
-  test('of another mesh do not join, are told why, and found none beside it', async () => {
+  test('report a different mesh name or secret, and neither join nor bootstrap', async () => {
     const first = start('a')
     await eventually(() => first.said.mesh !== undefined, 'the first is there')
     const named = start('b', { mesh: { secret: SECRET, name: 'other' } })
@@ -104,7 +104,7 @@ describe('processes that were told nothing but a secret and local', { timeout: 6
   })
 })
 
-describe('what is wrong about it is said', () => {
+describe('local discovery rejects', () => {
   const refused = (options: object, field: string, message: string): Promise<void> =>
     expect(createNode(options)).rejects.toMatchObject({
       code: 'INVALID',
@@ -112,7 +112,7 @@ describe('what is wrong about it is said', () => {
       message: expect.stringContaining(message),
     })
 
-  test('no secret', () =>
+  test('a missing secret', () =>
     refused({ join: ['local'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'))
   test('two ports', () =>
     refused(
@@ -120,11 +120,11 @@ describe('what is wrong about it is said', () => {
       'join',
       'local:PORT to appear only once',
     ))
-  test('no port', () =>
+  test('port 0', () =>
     refused({ join: ['local:0'], mesh: { secret: SECRET } }, 'join[0]', 'the port that the node listens on'))
-  test('beside others it needs to be told where it listens', () =>
+  test('additional join addresses without listen', () =>
     refused({ join: ['local', 'b.example'], mesh: { secret: SECRET } }, 'listen', 'requires listen'))
-  test('it is no address of a node', () =>
+  test('local as the advertised address', () =>
     refused(
       { listen: '127.0.0.1:0', advertise: 'local', mesh: { secret: SECRET } },
       'advertise',

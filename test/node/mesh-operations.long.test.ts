@@ -1,4 +1,4 @@
-/** What an operator does to a mesh of nodes over real connections, by their HTTP APIs: look, drain, forget. */
+/** Tests status, drain and forget through the HTTP APIs of a real mesh. */
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -47,7 +47,7 @@ async function start(name: string, to: readonly string[], expected?: number): Pr
   return made
 }
 
-/** Waits for what other threads do: there is no virtual clock between them. */
+/** Polls in real time, because other threads do not share a virtual clock. */
 async function eventually(holds: () => Promise<boolean> | boolean, what: string, ms = 60_000): Promise<void> {
   for (const until = performance.now() + ms; !(await holds()); ) {
     if (performance.now() > until) throw new Error(`not within ${ms} ms: ${what}`)
@@ -55,7 +55,7 @@ async function eventually(holds: () => Promise<boolean> | boolean, what: string,
   }
 }
 
-/** So many are there, and all ranges have their copies. */
+/** Waits until `live` nodes are live and all ranges are fully replicated. */
 async function settled(made: Made, live: number): Promise<void> {
   await eventually(async () => {
     const { mesh } = await made.client.status()
@@ -64,7 +64,7 @@ async function settled(made: Made, live: number): Promise<void> {
   }, `${live} live nodes with all copies`)
 }
 
-test('a node of three is drained and comes back as another store; a dead one is forgotten', async () => {
+test('a drained node rejoins as a new member, and a dead node can be forgotten', async () => {
   const first = await start('a', [], 3)
   const others = ['b', 'c'].map(name => start(name, [first.address], 3))
   const [second, third] = (await Promise.all(others)) as [Made, Made]
@@ -75,7 +75,7 @@ test('a node of three is drained and comes back as another store; a dead one is 
   expect(ring.nodes.reduce((sum, { owned }) => sum + owned, ring.unowned)).toBe(256)
   expect(ring.range?.list).toHaveLength(3)
   expect(ring.range?.list.every(({ state, ready }) => state === 'live' && ready === true)).toBe(true)
-  // Who has sent a copy counts it for a while longer.
+  // The sender keeps counting a range transfer briefly after it has finished.
   await eventually(async () => (await third.client.status()).mesh?.ranges.copying === 0, 'no copy is counted')
   const { mesh: before } = await third.client.status()
   expect(before).toMatchObject({ quorum: 2, draining: null, ranges: { belowQuorum: 0, copying: 0 } })
@@ -111,7 +111,7 @@ test('a node of three is drained and comes back as another store; a dead one is 
   await settled(second, 2)
 })
 
-/** At whichever node owns it. */
+/** Schedules a task on the node that owns it. */
 async function schedule(nodes: readonly Made[], id: string, after: number): Promise<void> {
   for (const { node } of nodes) {
     try {
@@ -124,7 +124,7 @@ async function schedule(nodes: readonly Made[], id: string, after: number): Prom
   throw new Error(`nobody acts for ${id}`)
 }
 
-test('an access key that is made at one node opens all, and none within a second of its end', async () => {
+test('an access key created on one node works on all nodes until it is revoked', async () => {
   const first = await start('a', [], 3)
   const others = ['b', 'c'].map(name => start(name, [first.address], 3))
   const all = [first, ...(await Promise.all(others))]

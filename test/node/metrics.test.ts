@@ -12,7 +12,7 @@ function samplesOf(bed: Bed, name: string): Record<string, number | Buckets> {
   )
 }
 
-test('runs are counted by their handler and their end, and retries apart', async () => {
+test('runs are counted by handler and outcome, and retries are counted separately', async () => {
   const bed = new Bed()
   bed.handle('good')
   bed.handle('bad', () => {
@@ -35,7 +35,7 @@ test('runs are counted by their handler and their end, and retries apart', async
   expect(samplesOf(bed, 'carillon_dead_tasks')).toEqual({ '': 1 })
 })
 
-test('the lag is that of first attempts, from the scheduled instant on', async () => {
+test('scheduling lag is measured from the scheduled time to the first attempt', async () => {
   const bed = new Bed()
   bed.handle('work')
   await bed.start()
@@ -46,7 +46,7 @@ test('the lag is that of first attempts, from the scheduled instant on', async (
   expect(work.sum).toBeGreaterThanOrEqual(3000)
 })
 
-test('runs that wait for a worker are told by handler, and those of too many handlers together', async () => {
+test('waiting runs are reported per handler, and handlers beyond the limit share one label', async () => {
   const bed = new Bed()
   await bed.start()
   const names = Array.from({ length: HANDLERS_MAX + 5 }, (_, i) => `nobody-${i}`)
@@ -66,7 +66,7 @@ test('a commit is timed', async () => {
   expect(commits.sum).toBeGreaterThan(0)
 })
 
-test('a node says why it takes no work', async () => {
+test('a closing node reports why it is not ready', async () => {
   const bed = new Bed()
   bed.handle('slow', () => new Promise(() => undefined))
   await bed.start()

@@ -1,6 +1,6 @@
 /**
- * What a recurring task gives of the time in which it could not run: one run, none, or up to `max`, as its `misfire` says,
- * whatever its interval is and whyever nobody ran it.
+ * After a period in which a recurring task could not run, `misfire` yields no run, one run or up to `max` runs. The
+ * interval and the cause of the outage do not matter.
  */
 
 import { afterEach, describe, expect, test } from 'vitest'
@@ -33,7 +33,7 @@ const POLICIES = [
   [{ kind: 'all', max: 7 }, [2, 7]],
 ] as const
 
-/** Intervals, and how long nobody is there: from a little more than one interval to far beyond a minute. */
+/** Pairs of interval and downtime. The downtime ranges from a few intervals to far more than a minute. */
 const SPELLS = [
   [SECOND, 2.5 * SECOND],
   [SECOND, 59 * SECOND],
@@ -44,7 +44,7 @@ const SPELLS = [
 ] as const
 
 describe.each(POLICIES)('misfire %o', (misfire, [least, most]) => {
-  test.each(SPELLS)('each %i ms, after %i ms away', async (every, away) => {
+  test.each(SPELLS)('applies to an interval of %i ms after %i ms of downtime', async (every, away) => {
     await started()
     bed.handle('work')
     await schedule({ every, misfire })
@@ -57,24 +57,27 @@ describe.each(POLICIES)('misfire %o', (misfire, [least, most]) => {
     await bed.clock.advanceBy(5)
     const count = bed.entered.length - before
     expect([count >= least, count <= most]).toEqual([true, true])
-    // It goes on as ever.
+    // The schedule then continues normally.
     await bed.until((Math.floor(bed.now / every) + 3) * every + 10)
     expect(bed.entered.length - before - count).toBe(3)
   })
 
-  test.each(SPELLS)('each %i ms, with a handler that comes %i ms late', async (every, late) => {
-    await started(SHORT_SEGMENTS)
-    await schedule({ every, misfire })
-    await bed.until(every + late)
-    expect((await bed.done(bed.node.status())).withoutWorker).toMatchObject([{ name: 'work' }])
-    bed.handle('work')
-    await bed.clock.advanceBy(5)
-    expect([bed.entered.length >= least, bed.entered.length <= most]).toEqual([true, true])
-    expect((await bed.done(bed.node.status())).withoutWorker).toEqual([])
-  })
+  test.each(SPELLS)(
+    'applies to an interval of %i ms if the handler is registered %i ms late',
+    async (every, late) => {
+      await started(SHORT_SEGMENTS)
+      await schedule({ every, misfire })
+      await bed.until(every + late)
+      expect((await bed.done(bed.node.status())).withoutWorker).toMatchObject([{ name: 'work' }])
+      bed.handle('work')
+      await bed.clock.advanceBy(5)
+      expect([bed.entered.length >= least, bed.entered.length <= most]).toEqual([true, true])
+      expect((await bed.done(bed.node.status())).withoutWorker).toEqual([])
+    },
+  )
 })
 
-test('a handler that is away while the node is up is no other case', async () => {
+test('the misfire policy applies when the worker disconnects while the node stays up', async () => {
   await started()
   const worker = bed.attach({ work: () => void runs++ })
   let runs = 0
@@ -88,7 +91,7 @@ test('a handler that is away while the node is up is no other case', async () =>
   expect(bed.entered.map(each => each.scheduledAt)).toEqual([HOUR])
 })
 
-test('once a day, with `skip`: a handler that is ten hours late runs nothing, one that is half a minute late does', async () => {
+test('misfire: skip drops a daily occurrence that is 10 hours late, but not one that is 30 s late', async () => {
   await started()
   await schedule({ cron: '0 2 * * *', misfire: 'skip' })
   await bed.until(12 * HOUR)
@@ -102,7 +105,7 @@ test('once a day, with `skip`: a handler that is ten hours late runs nothing, on
   expect(bed.entered).toHaveLength(1)
 })
 
-test('each second, always a bit late: none is left out, with any policy', async () => {
+test('a 900 ms handler on a 1 s interval misses no occurrence', async () => {
   await started({ concurrency: 1 } as never)
   bed.handle('work', () => bed.sleep(900))
   for (const misfire of ['once', 'skip', 'all'] as const) await schedule({ every: '1s', misfire })
@@ -111,7 +114,7 @@ test('each second, always a bit late: none is left out, with any policy', async 
   expect(bed.eventsOf('missed')).toEqual([])
 })
 
-test('a run by hand of a task that waits for its handler comes with it', async () => {
+test('a triggered run starts together with the catch-up run once the handler is registered', async () => {
   await started()
   await schedule({ every: '1h' })
   await bed.until(3 * HOUR + MINUTE / 2)
@@ -124,7 +127,7 @@ test('a run by hand of a task that waits for its handler comes with it', async (
   ])
 })
 
-test('a task that is cancelled while it waits is told of no more', async () => {
+test('a cancelled task is no longer reported as lacking a worker', async () => {
   await started()
   await schedule({ every: '1h' })
   await bed.until(HOUR + SECOND)
@@ -133,8 +136,8 @@ test('a task that is cancelled while it waits is told of no more', async () => {
   expect((await bed.done(bed.node.status())).withoutWorker).toEqual([])
 })
 
-describe('a run that has to begin within a time', () => {
-  test('and has begun is never missed, also if its node closes', async () => {
+describe('startWithin', () => {
+  test('does not expire a run that already started, even across a restart', async () => {
     await started()
     let isAgain = false
     bed.handle('work', () => (isAgain ? 'again' : bed.sleep(HOUR)))
@@ -148,7 +151,7 @@ describe('a run that has to begin within a time', () => {
     expect(await bed.done(bed.node.runs('a'))).toMatchObject([{ state: 'completed', result: 'again' }])
   })
 
-  test('and has not is missed, and the next one of its task is not', async () => {
+  test('marks unstarted runs as missed without affecting later occurrences', async () => {
     await started()
     await schedule({ every: 100, startWithin: 60 })
     await bed.until(500)

@@ -1,4 +1,7 @@
-/** Runs in every place at once, while handlers crash, hang and vanish and processes are killed: each task ends, once, and nothing is left. */
+/**
+ * Uses all worker types concurrently while handlers crash or hang and processes are killed. Each task must end once,
+ * and no resources may leak.
+ */
 
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -17,12 +20,12 @@ import { canRunContainers, makeRoot } from '../support/root-file-system.ts'
 
 const FILE = new URL('../support/obedient.ts', import.meta.url)
 const COUNT = 10_000
-/** One of so many runs crashes or hangs. */
+/** One in this many runs crashes or hangs. */
 const RARE = 500
-/** A process is killed whenever so many more have ended. */
+/** A process is killed each time this many more runs have ended. */
 const KILL_AFTER = 700
 const PLACES = ['inline', 'thread', 'process', 'http', 'fetched'] as const
-/** One of so many runs gets a container: each takes as long as hundreds of others. */
+/** One in this many runs uses a container, which is hundreds of times slower. */
 const CONTAINER = 100
 const HAS_CONTAINERS = canRunContainers()
 const SEED = 7
@@ -47,7 +50,7 @@ afterEach(async () => {
   rmSync(root, { recursive: true })
 })
 
-/** Processes that this one has started, and those that they have, by what /proc says. */
+/** Lists all descendant processes according to /proc. */
 function descendants(of = process.pid): number[] {
   const parents = readdirSync('/proc')
     .filter(name => /^\d+$/.test(name))
@@ -73,15 +76,15 @@ interface Forgotten {
 }
 
 /**
- * A worker that fetches. Of some runs it forgets the first attempt, and ends it after its lease all the same. Resolves with the codes of the
- * ends that were refused, once the node hands out no more.
+ * A pull worker that stalls on some first attempts and reports them after their lease expires. Resolves with the error
+ * codes of the rejected reports when the node has no more runs.
  */
 async function fetchAll(worker: string, random: SeededRandom, forgotten: Forgotten[]): Promise<string[]> {
   const { url, token } = node.http ?? {}
   const call = async (what: string, body: object): Promise<unknown> => {
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const options = { method: 'POST', headers, body: JSON.stringify(body) }
-    // The node closes connections that are idle, and an end may be sent again.
+    // The node closes idle connections, and resending an outcome is safe.
     const again = (): Promise<Response> => fetch(`${url}/v1/worker/${what}`, options)
     return (await again().catch(again)).json()
   }
@@ -107,7 +110,7 @@ async function fetchAll(worker: string, random: SeededRandom, forgotten: Forgott
 }
 
 test.runIf(process.platform === 'linux')(
-  '10,000 runs in all places with crashes, hangs and kills have one end each, and leave nothing',
+  '10,000 runs on all worker types end once each and leak nothing despite crashes, hangs and kills',
   { timeout: 900_000 },
   async () => {
     const before = { processes: descendants(), threads: threadCount(), files: fileCount() }
@@ -122,7 +125,7 @@ test.runIf(process.platform === 'linux')(
     ])
     if (HAS_CONTAINERS) {
       makeRoot(root)
-      // Its payload says what to do, too.
+      // The payload also controls the container's behaviour.
       const script = 'read -r order; case $order in *exit*) exit 3 ;; *spin*) while :; do :; done ;; esac'
       const command = ['/bin/sh', '-c', script]
       const options = { run: 'container', runtime: 'runc', command, grace: 100, concurrency: 2 } as const
@@ -135,7 +138,7 @@ test.runIf(process.platform === 'linux')(
       ends.set(run.task, [...(ends.get(run.task) ?? []), run.state])
       if (ends.size % KILL_AFTER === 0) killOne()
     })
-    // Somebody else kills processes, too: their runs are not to blame.
+    // Also kill workers externally, through no fault of their runs.
     const killOne = (): void => {
       const workers = descendants().filter(pid => !before.processes.includes(pid) && isWorker(pid))
       const victim = workers[Math.floor(random.float() * workers.length)]

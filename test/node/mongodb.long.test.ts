@@ -1,4 +1,4 @@
-/** Nodes over MongoDB, as their users see them. The store itself is tried in test/conformance. */
+/** Tests MongoDB-backed nodes through the public API. test/conformance tests the store itself. */
 
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
@@ -9,7 +9,7 @@ import { Instances } from '../support/instances.ts'
 import { hasMongo, MongoServer } from '../support/mongo-server.ts'
 import { NODE_PROGRAM } from '../support/node-process.ts'
 
-test('servers that are not there are named, without the password', async () => {
+test('the error names unreachable servers without revealing the password', async () => {
   const hosts = `127.0.0.1:${await freePort()},127.0.0.1:${await freePort()}`
   const refusal = await createNode({ store: `mongodb://ann:hidden@${hosts}/app`, log: false }).catch(
     error => error,
@@ -26,13 +26,13 @@ test.each([
   ['mongodb://ann:hidden:2@127.0.0.1/app', 'Password contains unescaped characters'],
   ['mongodb://ann:hidden@/app', 'MongoDB connection string is invalid'],
   ['mongodb+srv://ann:hidden@127.0.0.1:1/app', 'MongoDB connection string is invalid'],
-])('%s is refused without what it hides', async (store, why) => {
+])('%s is rejected without revealing the password', async (store, why) => {
   const refusal = await createNode({ store, log: false }).catch(error => error)
   expect(refusal).toMatchObject({ code: 'INVALID', field: 'store', message: expect.stringContaining(why) })
   expect(refusal.message).not.toContain('hidden')
 })
 
-test('a start says which package is missing', async () => {
+test('startup names the missing driver package', async () => {
   const hook = `import { registerHooks } from 'node:module'
     registerHooks({ resolve(name, context, next) {
       if (name === 'mongodb') throw new Error('Cannot find package')
@@ -56,7 +56,7 @@ describe.runIf(hasMongo)('instances on different machines', { timeout: 600_000 }
 
   afterAll(() => server?.stop())
 
-  test('that talk through the database lose nothing in a deploy, to kill -9, or as the server crashes', async () => {
+  test('that communicate through the database lose no task in a deploy, a SIGKILL or a server crash', async () => {
     const app = new Instances({
       library: 'carillon',
       url: server.database(),

@@ -1,4 +1,4 @@
-/** What a node says at its monitor, by real threads and HTTP. */
+/** Tests the monitoring endpoints with real threads and HTTP. */
 
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,10 @@ async function started(options: CreateNodeOptions<Handlers>): Promise<Node> {
 const BLOCKED = 1
 const ANSWERED = 2
 
-/** Asks from a thread of its own once `state` says that this one is blocked, and says there when it has all answers. */
+/**
+ * Fetches the URLs from another thread once `state` shows that this thread is blocked. Updates `state` when all
+ * responses have arrived.
+ */
 function askedWhileBlocked(urls: readonly string[], state: Int32Array): Promise<number[]> {
   const program = `
     const { parentPort, workerData: { urls, state } } = require('node:worker_threads')
@@ -84,7 +87,7 @@ interface Dashboard {
   }
 }
 
-/** Prometheus adds these to what it collects. */
+/** The labels that Prometheus adds when it scrapes. */
 const ADDED = ['instance', 'job']
 
 function labelsByMetric(text: string): Map<string, Set<string>> {
@@ -97,7 +100,7 @@ function labelsByMetric(text: string): Map<string, Set<string>> {
   return found
 }
 
-/** What a query names that is not there; and that it can't be read, if so. */
+/** Returns the syntax errors, unknown metrics and unknown labels of a query. */
 function faultsOf(query: string, labelsOf: ReadonlyMap<string, ReadonlySet<string>>): string[] {
   const text = query.replaceAll('$__rate_interval', '5m')
   const faults: string[] = []

@@ -1,17 +1,17 @@
 /**
- * Occurrences that are open while nothing is written of them: an opening is not journaled, but the times of any other
- * change of the task say that its instant was reached. Found while the merge was tested: they were lost.
+ * Opening an occurrence is not journaled, but any later change to the task records that its time has passed. A crash
+ * must not lose such an occurrence.
  */
 
 import { describe, expect, test } from 'vitest'
 import { BEGAN_AT, Bed } from './bed.ts'
 
-/** In order: what may have begun before a crash begins after it one by one, beside what is due then. */
+/** Returns the scheduled times that ran. They are sorted because recovered runs interleave with newly due runs. */
 const instantsOf = (bed: Bed): number[] =>
   [...new Set(bed.entered.map(each => each.scheduledAt))].sort((a, b) => a - b)
 
 describe('an occurrence that waits for a worker', () => {
-  test('is not lost in a crash after the end of one before it', async () => {
+  test('is not lost in a crash after an earlier occurrence has finished', async () => {
     const bed = new Bed({}, { concurrency: 1 })
     let ms = 3500
     bed.handle('slow', () => bed.sleep(ms))
@@ -56,7 +56,7 @@ describe('an occurrence that waits for a worker', () => {
   })
 })
 
-test('a task that is replaced by an earlier instant while its run waits is not lost in a crash', async () => {
+test('a task that is rescheduled to an earlier time while its run waits is not lost in a crash', async () => {
   const bed = new Bed()
   await bed.start()
   await bed.done(bed.node.schedule({ id: 't', name: 'later', at: BEGAN_AT + 1000 }))

@@ -1,4 +1,4 @@
-/** Handlers in threads of their own, in real time. */
+/** Tests handlers in worker threads and child processes, in real time. */
 
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -30,7 +30,7 @@ afterEach(() => node.close({ graceMs: 0 }))
 
 afterAll(() => rm(broken, { recursive: true }))
 
-/** How a run of that order ended. */
+/** Schedules a task with this payload and returns its finished run. */
 async function ran(order: Order, options: Partial<TaskOptions> = {}): Promise<RunView> {
   const task = await node.schedule({ name: 'obedient', payload: order, ...options })
   await task.result().catch(() => undefined)
@@ -43,7 +43,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     await node.handle('obedient', FILE, { run, concurrency: 2, grace: 300, memoryMb: 128 })
   })
 
-  test('answers, logs, schedules, keeps steps and fails as in the user’s thread', async () => {
+  test('supports results, logs, follow-ups, steps and errors like an inline handler', async () => {
     const answered = await ran({ do: 'answer', value: 'yes' })
     const { value, attempt, key, place } = answered.result as Record<string, unknown> & { place: Place }
     expect([value, attempt, key]).toEqual(['yes', 1, answered.id])
@@ -62,8 +62,8 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     expect(failed.error?.stack).toContain('obedient.ts')
   })
 
-  test('hears of its timeout, and is ended only if it does not heed that', async () => {
-    // On a busy machine the one that heeds may not get a core for a while.
+  test('is aborted on timeout, and terminated only if it ignores the signal', async () => {
+    // On a busy machine, the cooperative handler needs a longer grace period.
     await node.close({ graceMs: 0 })
     node = await createNode({ log: false })
     await node.handle('obedient', FILE, { run, concurrency: 2, grace: 2000 })
@@ -73,7 +73,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
       const { state, error } = await ran({ do: what }, { timeout: 50, retry: false })
       expect([what, state, error?.code]).toEqual([what, 'failed', 'TIMEOUT'])
     }
-    // Both workers were at those that do not end, so they have been replaced.
+    // Both workers were stuck in handlers, so they have been replaced.
     expect(late).toEqual(['completed'])
     expect((await ran({ do: 'answer', value: 1 })).state).toBe('completed')
   })
@@ -82,23 +82,20 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     ['exit', 'exit code 3'],
     ['throw-later', run === 'thread' ? 'nobody caught this' : 'exit code 1'],
     ['fill', 'memory'],
-  ] as const)(
-    'that ends its worker (%s) is set aside after two tries, and no other run with it',
-    async (what, why) => {
-      const beside = node.schedule({ name: 'obedient', payload: { do: 'answer', ms: 100 } })
-      const deadly = await ran({ do: what })
-      expect([deadly.state, deadly.error?.code]).toEqual(['failed', 'ATTEMPT_LOST'])
-      // Two, unless one takes so long to end its worker that others may begin beside it.
-      expect(deadly.attempt).toBeGreaterThanOrEqual(2)
-      expect(deadly.attempt).toBeLessThanOrEqual(5)
-      expect(deadly.error?.message).toContain(why)
-      const lines = (await node.logs(deadly.task)).map(({ line }) => line)
-      expect(lines).toEqual(Array(deadly.attempt).fill(what))
-      expect(await (await beside).result()).toMatchObject({ attempt: 1 })
-    },
-  )
+  ] as const)('that kills its worker (%s) fails as poison without failing other runs', async (what, why) => {
+    const beside = node.schedule({ name: 'obedient', payload: { do: 'answer', ms: 100 } })
+    const deadly = await ran({ do: what })
+    expect([deadly.state, deadly.error?.code]).toEqual(['failed', 'ATTEMPT_LOST'])
+    // Normally two attempts. A slow crash adds more, because other runs can start on the worker meanwhile.
+    expect(deadly.attempt).toBeGreaterThanOrEqual(2)
+    expect(deadly.attempt).toBeLessThanOrEqual(5)
+    expect(deadly.error?.message).toContain(why)
+    const lines = (await node.logs(deadly.task)).map(({ line }) => line)
+    expect(lines).toEqual(Array(deadly.attempt).fill(what))
+    expect(await (await beside).result()).toMatchObject({ attempt: 1 })
+  })
 
-  test('whose library never frees its memory gets another worker before any run pays for that', async () => {
+  test('that leaks memory gets a new worker before any attempt fails', async () => {
     await node.handle('obedient', FILE, { run, concurrency: 2, memoryMb: 192 })
     const leak = { name: 'obedient', payload: { do: 'leak' } }
     const tasks = await node.schedule(Array.from({ length: 72 }, () => leak))
@@ -120,14 +117,14 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     await eventually(() => !isAlive(left.result as number), 'what it left has ended')
   })
 
-  test('gives way to a function of that name, and back', async () => {
+  test('can be replaced by an inline function and restored', async () => {
     node.handle('obedient', () => 'here')
     await eventually(async () => (await ran({ do: 'answer' })).result === 'here', 'it runs here')
     await node.handle('obedient', FILE, { run })
     expect((await ran({ do: 'answer', value: 'there' })).result).toMatchObject({ value: 'there' })
   })
 
-  test('that can’t be loaded is refused at once, with the reason', async () => {
+  test('is rejected immediately with the reason if it cannot be loaded', async () => {
     const why = {
       'gone.mjs': /File .*gone\.mjs does not exist/,
       'no-default.mjs': /no-default\.mjs has no function as its default export/,
@@ -148,7 +145,7 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
   })
 })
 
-test('the same file runs in the user’s thread, and wrong places are refused', async () => {
+test('handlerAt runs a file inline by default, and rejects invalid locations and options', async () => {
   const obedient = handlerAt<typeof import('../support/obedient.ts')>(FILE)
   node = (await createNode({ log: false, handlers: { obedient } })) as unknown as Node
   expect((await ran({ do: 'answer' })).result).toMatchObject({

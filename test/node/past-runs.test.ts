@@ -1,4 +1,4 @@
-/** Past runs as users see them, of a node that is alone. */
+/** Tests the run history of a standalone node through the public API. */
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 const HOUR = 3_600_000
 
-describe('past runs', () => {
+describe('the run history', () => {
   let bed: Bed
 
   afterEach(() => bed.stop())
@@ -20,7 +20,7 @@ describe('past runs', () => {
     return bed.done(listed(bed.node.runs(filter)))
   }
 
-  test('say when a run was due, started and ended, where it ran, and what came of it', async () => {
+  test('records the times, worker and outcome of each run', async () => {
     bed = new Bed(SHORT_SEGMENTS)
     bed.handle('mail', run => {
       run.log('to', run.payload)
@@ -53,7 +53,7 @@ describe('past runs', () => {
     })
     expect(sent.latenessMs).toBeLessThan(100)
     expect(failed).toMatchObject({ task: 'eve', error: { message: 'no such address' } })
-    // Of the first attempt, not of the one that was last.
+    // Lateness refers to the first attempt.
     expect(failed.latenessMs).toBeLessThan(100)
 
     const by = async (filter: object): Promise<string[]> => (await all(filter)).map(({ id }) => id)
@@ -70,7 +70,7 @@ describe('past runs', () => {
     expect(await by({ limit: 1 })).toEqual([failed.id])
   })
 
-  test('are there for days, after a crash too, with their results and lines', async () => {
+  test('keeps runs and logs for days, even across a crash', async () => {
     bed = new Bed()
     bed.handle('mail', run => run.log('sent to', run.payload))
     await bed.start()
@@ -88,7 +88,7 @@ describe('past runs', () => {
     expect(await all()).toEqual([])
   })
 
-  test('are listed a page at a time, each once, while others end', async () => {
+  test('paginates without duplicates while more runs finish', async () => {
     bed = new Bed(SHORT_SEGMENTS)
     bed.handle('work')
     await bed.start()
@@ -107,7 +107,7 @@ describe('past runs', () => {
     expect(new Set(seen).size).toBe(1300)
   })
 
-  test('are counted where they are too many, and the counts say so', async () => {
+  test('samples a busy handler but keeps exact counts', async () => {
     bed = new Bed()
     bed.handle('work')
     await bed.start()
@@ -119,7 +119,7 @@ describe('past runs', () => {
     expect(counts).toMatchObject([{ name: 'work', completed: 6000, failed: 0 }])
   })
 
-  test('of a task are kept as it says', async () => {
+  test('honours the keep option of a task', async () => {
     bed = new Bed(SHORT_SEGMENTS)
     bed.handle('work')
     await bed.start()
@@ -129,12 +129,12 @@ describe('past runs', () => {
     await bed.until(HOUR)
     const left = async (): Promise<string[]> => (await all()).map(({ task }) => task)
     expect(await left()).toEqual(['few', 'few', 'few', 'long'])
-    // Longer than those are kept that say nothing.
+    // Advance past the default retention.
     await bed.until(4 * 24 * HOUR)
     expect(await left()).toEqual(['long'])
   })
 
-  test('tell of instants that were missed, and why', async () => {
+  test('records missed occurrences with the reason', async () => {
     bed = new Bed()
     bed.handle('work')
     await bed.start()
@@ -147,7 +147,7 @@ describe('past runs', () => {
     expect(missed?.error?.message).toMatch(/^5 occurrences starting at 2025-01-01T02:00/)
   })
 
-  test('refuse what they can not be asked for', async () => {
+  test('rejects invalid filters', async () => {
     bed = new Bed()
     await bed.start()
     expect(() => bed.node.runs({ stat: 'failed' } as object)).toThrow('state')
@@ -156,7 +156,7 @@ describe('past runs', () => {
   })
 })
 
-test('what a handler logs is kept when it ends the process of its node', async () => {
+test('the logs of a handler survive its call to process.exit()', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-lines-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   const dataDir = join(folder, 'data')

@@ -1,4 +1,4 @@
-/** A mesh that does not take work yet: what is missing is told, and calls wait for it as long as their callers do. */
+/** A mesh that is not ready reports the reason, and calls wait until it is ready or their callers abort. */
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
@@ -34,7 +34,7 @@ function made(membership: Partial<Belonging>, served: (range: number) => boolean
 
 const store = (node: string, state: string) => ({ node, state, addresses: [`${node}:1`] })
 
-test('how many nodes are expected, and why none was reached at an address, is told', () => {
+test('readiness reports the expected node count and the reason for each failed address', () => {
   const { readiness } = made({ founding: { expect: 3, here: 1 } })
   readiness.dialFailed('a:1', 'refused')
   readiness.dialFailed('b:1', 'rejected')
@@ -52,14 +52,17 @@ test.each([
     quorum: 2,
     missing: 'only 1 of 3 nodes is reachable, but 2 are required. Unreachable: n1, n2',
   },
-  // One copy is enough there, as one that is down must not stop the other.
+  // In a two-node mesh one replica suffices, so that one failure does not stop the other node.
   { states: ['live', 'away'], quorum: 2, missing: undefined },
-])('with stores that are $states it takes work, or says who is away', ({ states, quorum, missing }) => {
-  const stores = states.map((state, i) => store(`n${i}`, state))
-  expect(made({ isAdmitted: true, meshId: 'm', quorum, view: { stores } }).readiness.missing).toBe(missing)
-})
+])(
+  'with member states $states, the node is ready or names the unreachable members',
+  ({ states, quorum, missing }) => {
+    const stores = states.map((state, i) => store(`n${i}`, state))
+    expect(made({ isAdmitted: true, meshId: 'm', quorum, view: { stores } }).readiness.missing).toBe(missing)
+  },
+)
 
-test('a stop answers those who wait, and leaves no timer', async () => {
+test('stop() resolves pending waits and leaves no timer', async () => {
   const { clock, readiness } = made({})
   const answers = [readiness.when(10_000), readiness.when(10_000)]
   await clock.advanceBy(110)
@@ -70,13 +73,13 @@ test('a stop answers those who wait, and leaves no timer', async () => {
   expect(clock.pending).toBe(0)
 })
 
-test('most ranges need somebody who can be asked', () => {
+test('readiness requires an owner for a majority of ranges', () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   expect(made(member, range => range < 9).readiness.missing).toBeUndefined()
   expect(made(member, range => range < 8).readiness.missing).toContain('8 of 16 hash ranges are unassigned')
 })
 
-test('at the start calls wait until each range has an owner, for 10 s, and never again', async () => {
+test('calls wait up to 10 s for all ranges to have owners, but only at startup', async () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   for (const comesBack of [true, false]) {
     let served = 12
@@ -97,7 +100,7 @@ test('at the start calls wait until each range has an owner, for 10 s, and never
   }
 })
 
-test('only who is let in nowhere for a while, and has heard why, is told that it does not pass by itself', async () => {
+test('a node counts as shut out only after all join addresses have rejected it for 10 s', async () => {
   const { clock, readiness } = made({})
   const asked = async (): Promise<boolean> => {
     const answer = readiness.when(0)
@@ -117,7 +120,7 @@ test('only who is let in nowhere for a while, and has heard why, is told that it
   expect(await asked()).toBe(false)
 })
 
-test('what is asked of a node that is started first waits for the others, however late they are', async () => {
+test('calls on the first node wait for the other nodes, even if they start much later', async () => {
   const bed = new MeshBed(3, { routed: true })
   bed.handle('work', () => 'done')
   const join = bed.nodes.map(({ host }) => host.address)
@@ -132,7 +135,7 @@ test('what is asked of a node that is started first waits for the others, howeve
     first.api.cancel('nothing').catch(tell('cancel')),
     first.api.ready().then(tell('ready')),
   ]
-  // Far longer than an engine takes a request for one of now.
+  // Wait far longer than the maximum request age that an engine accepts.
   await bed.clock.advanceBy(600_000)
   expect(told).toEqual([])
   expect((await bed.done(first.api.status())).mesh?.missing).toContain('1 of 3 expected nodes is connected')

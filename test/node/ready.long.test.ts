@@ -1,4 +1,4 @@
-/** A node that is started before the others, which are processes of their own: it waits, and says for what. */
+/** A node that starts before its peer processes waits for them and reports the reason. */
 
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
@@ -19,7 +19,7 @@ afterEach(async () => {
   await all.close()
 })
 
-test('it takes calls at once, answers them when the mesh is there, and is ready then', async () => {
+test('the first node accepts calls immediately and completes them once the mesh is ready', async () => {
   const addresses = await Promise.all([freePort(), freePort(), freePort(), freePort()]).then(ports =>
     ports.map(port => `127.0.0.1:${port}`),
   )
@@ -60,7 +60,7 @@ test('it takes calls at once, answers them when the mesh is there, and is ready 
     async () => (await missing()).includes('2 of 4 expected nodes are connected'),
     'who is there',
   )
-  // Three of four agree on it: the last is needed for no more.
+  // Three of four nodes are enough to bootstrap the mesh.
   started(fourth)
   await node.ready()
   expect(await probe()).toBe(200)

@@ -1,4 +1,4 @@
-/** What a task owes when it gets another definition, as by each deploy of a program that schedules it at its start. */
+/** Tests the pending runs of a task whose definition is replaced, as happens in a deploy. */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
@@ -24,10 +24,10 @@ type Task = Omit<TaskOptions, 'id' | 'name'> & { name?: string }
 const schedule = async (task: Task): Promise<string> =>
   (await bed.done(bed.node.schedule({ id: 'a', name: 'work', ...task } as TaskOptions))).status
 
-/** [instant, attempt] of each time that a handler was entered. */
+/** Returns [scheduled time, attempt] for each handler invocation. */
 const entered = (): Array<[number, number]> => bed.entered.map(each => [each.scheduledAt, each.attempt])
 
-/** Fails so often, and then completes; keeps the payloads that it got. */
+/** Registers a handler that fails `times` times and then succeeds. Returns the payloads that it receives. */
 function failing(times: number): unknown[] {
   const payloads: unknown[] = []
   bed.handle('work', run => {
@@ -40,7 +40,7 @@ function failing(times: number): unknown[] {
 const RETRY = { kind: 'fixed', base: '10m', jitter: false } as const
 const NIGHTLY = { cron: '0 2 * * *', retry: RETRY, payload: 'v1' } as const
 
-describe('a retry under way', () => {
+describe('a pending retry', () => {
   const changes: Array<[string, Task]> = [
     ['another tag', { ...NIGHTLY, tags: ['v2'] }],
     ['another payload', { ...NIGHTLY, payload: 'v2' }],
@@ -49,7 +49,7 @@ describe('a retry under way', () => {
     ['another policy', { ...NIGHTLY, retry: { ...RETRY, max: 9 }, overlap: 'skip', priority: 7 }],
   ]
 
-  test.each(changes)('comes after %s, by the new definition', async (_, changed) => {
+  test.each(changes)('runs with the new definition after a change to %s', async (_, changed) => {
     await started()
     const payloads = failing(1)
     await schedule(NIGHTLY)
@@ -64,7 +64,7 @@ describe('a retry under way', () => {
     expect(bed.entered[1]?.key).toBe(bed.entered[0]?.key)
   })
 
-  test('comes after a crash right behind the new definition, and under another handler', async () => {
+  test('runs with the new handler after a crash directly after the replacement', async () => {
     await started(SHORT_SEGMENTS)
     failing(1)
     bed.handle('other')
@@ -81,7 +81,7 @@ describe('a retry under way', () => {
     ])
   })
 
-  test('of what is due once stays where the instant is the same, and else the task is moved', async () => {
+  test('of a one-off task is kept if the due time is unchanged, and dropped otherwise', async () => {
     await started()
     failing(1)
     const once = { at: BEGAN_AT + HOUR, retry: RETRY } as const
@@ -106,8 +106,8 @@ describe('a retry under way', () => {
   })
 })
 
-describe('a run that waits', () => {
-  test('for its handler goes to that of the new definition', async () => {
+describe('a waiting run', () => {
+  test('moves to the handler of the new definition', async () => {
     await started()
     await schedule({ every: '1h', name: 'former' })
     await bed.until(HOUR + 1000)
@@ -118,7 +118,7 @@ describe('a run that waits', () => {
   })
 
   test.each(['queue-one', 'skip', 'cancel-old'] as const)(
-    'for the one before it runs after that, though the policy is `%s` now',
+    'still follows the previous run after overlap is set to %s',
     async overlap => {
       await started()
       let isUnderWay = false
@@ -136,7 +136,7 @@ describe('a run that waits', () => {
     },
   )
 
-  test('by hand comes, whatever the task is now', async () => {
+  test('that was triggered manually survives a replacement', async () => {
     await started()
     await schedule({ after: '2m' })
     await bed.done(bed.node.trigger('a'))
@@ -148,7 +148,7 @@ describe('a run that waits', () => {
 })
 
 describe('an interval that counts from the end of a run', () => {
-  test('is not begun anew by each deploy', async () => {
+  test('is not reset by a deploy', async () => {
     await started()
     bed.handle('work')
     for (let deploy = 0; deploy < 10; deploy++) {
@@ -158,7 +158,7 @@ describe('an interval that counts from the end of a run', () => {
     expect(bed.entered).toHaveLength(4)
   })
 
-  test('waits for the run that is under way', async () => {
+  test('waits for the active run after a replacement', async () => {
     await started()
     bed.handle('work', () => bed.sleep(2 * HOUR))
     await schedule({ every: '1h', from: 'completion' })
@@ -170,11 +170,11 @@ describe('an interval that counts from the end of a run', () => {
 })
 
 /**
- * The simpler model: a calendar of minutes. Each definition has what lies between its call and the next one, and each instant
- * of that completes, whatever fails, is down or dies meanwhile.
+ * The reference model is a list of minutes. Each definition covers the time until the next one replaces it. Every
+ * occurrence in that period must complete despite failures, downtime and crashes.
  */
 test.each(Array.from({ length: 12 }, (_, seed) => seed))(
-  'every instant completes through deploys, failures and crashes, with seed %i',
+  'every occurrence completes despite deploys, failures and crashes (seed %i)',
   async seed => {
     await started(SHORT_SEGMENTS)
     const random = new SeededRandom(`deploys ${seed}`)

@@ -14,7 +14,7 @@ beforeEach(async () => {
 afterEach(() => bed.stop())
 
 describe('the order of runs', () => {
-  test('higher priority first, then as they came', async () => {
+  test('is by descending priority, then FIFO', async () => {
     const tasks = [0, -5, 10, 0, 100, 10].map((priority, i) => ({ id: `t${i}`, name: 'late', priority }))
     await bed.done(bed.node.schedule(tasks))
     await bed.clock.advanceBy(100)
@@ -33,7 +33,7 @@ describe('the order of runs', () => {
     expect(bed.entered.map(each => each.task)).toEqual(['t100', 't50', 't1'])
   })
 
-  test('no handler runs more often at a time than its concurrency', async () => {
+  test('respects the concurrency of the handler', async () => {
     let running = 0
     let most = 0
     const work = async (): Promise<void> => {
@@ -51,7 +51,7 @@ describe('the order of runs', () => {
     expect((await bed.done(bed.node.status())).counters.completed).toBe(20)
   })
 
-  test('a handler that hangs holds up no other', async () => {
+  test('does not let a hanging handler block other handlers', async () => {
     bed.handle('hangs', () => bed.sleep(3_600_000))
     await bed.done(bed.node.schedule(Array.from({ length: 1000 }, () => ({ name: 'hangs' }))))
     await bed.clock.advanceBy(100)
@@ -60,8 +60,8 @@ describe('the order of runs', () => {
   })
 })
 
-describe('what a handler sees and says', () => {
-  test('its payload, instant, key, and attempt', async () => {
+describe('handler input and output', () => {
+  test('a handler receives the payload, scheduled time, key and attempt', async () => {
     const at = bed.clock.now() + 500
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', at, payload: { deep: [1, 'ü', null] } }))
     await bed.clock.advanceBy(1000)
@@ -72,7 +72,7 @@ describe('what a handler sees and says', () => {
     expect(run?.startedAt).toBe(at)
   })
 
-  test('its progress while it runs, and its log after', async () => {
+  test('progress is visible during a run, and logs afterwards', async () => {
     bed.handle('talks', async run => {
       run.log('from %s', 'within', 1)
       run.progress({ percent: 40 })
@@ -95,7 +95,7 @@ describe('what a handler sees and says', () => {
     [{ a: [new Map([[1, 2]])] }, 'result.a[0] (a Map).'],
     [{ a: Number.NaN }, 'result.a (NaN).'],
     [{ none: null, empty: {}, left: undefined, since: new Date(0) }, undefined],
-  ])('what JSON loses of the result %j is told in the log of its run', async (result, lost) => {
+  ])('the run log warns if JSON cannot represent the result %j', async (result, lost) => {
     bed.node.handle('gives', () => result)
     const { id } = await bed.done(bed.node.schedule({ name: 'gives' }))
     await bed.clock.advanceBy(100)
@@ -104,7 +104,7 @@ describe('what a handler sees and says', () => {
     expect(lines.map(({ line }) => line)).toEqual(lost === undefined ? [] : [text])
   })
 
-  test('a Date in a payload or a result comes out as a text', async () => {
+  test('a Date in a payload or result becomes a string', async () => {
     const since = new Date(0)
     const got: unknown[] = []
     bed.node.handle('dated', run => {
@@ -116,7 +116,7 @@ describe('what a handler sees and says', () => {
     expect(got).toEqual([{ since: '1970-01-01T00:00:00.000Z' }, { since: '1970-01-01T00:00:00.000Z' }])
   })
 
-  test('an error that can not be read, or that is none, is kept as it can be', async () => {
+  test('non-Error and unreadable thrown values produce an error message', async () => {
     const thrown: Record<string, unknown> = {
       text: 'a text',
       object: { some: 'object' },
@@ -135,7 +135,7 @@ describe('what a handler sees and says', () => {
     expect(messages[3]).toContain('cannot be read')
   })
 
-  test('a result that is no JSON fails the run for good, and says why', async () => {
+  test('an unserializable or oversized result fails the run permanently with the reason', async () => {
     const circular: { self?: unknown } = {}
     circular.self = circular
     const results: Record<string, unknown> = {
@@ -173,7 +173,7 @@ describe('what a handler sees and says', () => {
 })
 
 describe('follow-up tasks', () => {
-  test('are made with the completion, and once', async () => {
+  test('are created once when the run completes', async () => {
     bed.handle('parent', run => run.schedule({ name: 'quick', payload: run.attempt }))
     const task = await bed.done(bed.node.schedule({ id: 'p', name: 'parent' }))
     const child = await bed.done(task.result())
@@ -182,7 +182,7 @@ describe('follow-up tasks', () => {
     expect(await bed.done(bed.node.runs(child as string))).toMatchObject([{ result: 1 }])
   })
 
-  test('are not made by an attempt that fails', async () => {
+  test('are not created by a failed attempt', async () => {
     bed.handle('parent', run => {
       const id = run.schedule({ name: 'quick', payload: run.attempt })
       if (run.attempt === 1) throw new Error('no luck')
@@ -196,7 +196,7 @@ describe('follow-up tasks', () => {
     expect(await bed.done(bed.node.runs(child as string))).toMatchObject([{ result: 2 }])
   })
 
-  test('are there after a crash if and only if the completion is', async () => {
+  test('survive a crash if and only if the completion does', async () => {
     const seen = new Set<number>()
     for (const seed of Array.from({ length: 30 }, (_, i) => `follow-up ${i}`)) {
       const crashing = new Bed({}, { seed })
@@ -218,7 +218,7 @@ describe('follow-up tasks', () => {
     expect(seen).toEqual(new Set([0, 1]))
   })
 
-  test('can be many, delayed, and recurring, and have follow-ups of their own', async () => {
+  test('can be delayed and have several follow-ups of their own', async () => {
     bed.handle('parent', run => {
       const { depth } = run.payload as { depth: number }
       if (depth > 0)
@@ -231,7 +231,7 @@ describe('follow-up tasks', () => {
     expect(new Set(bed.entered.map(each => each.key)).size).toBe(31)
   })
 
-  test('of a handler that has ended are refused', async () => {
+  test('are rejected after the handler has finished', async () => {
     const late: unknown[] = []
     bed.handle('parent', run => {
       bed.sleep(100).then(() => {
@@ -248,8 +248,8 @@ describe('follow-up tasks', () => {
   })
 })
 
-describe('finding tasks', () => {
-  test('by tag, name and state, page by page', async () => {
+describe('task queries', () => {
+  test('tasks() filters by tag, name and state across pages', async () => {
     const tasks = Array.from({ length: 1200 }, (_, i) => ({
       id: `t${i}`,
       name: i % 2 === 0 ? 'even' : 'odd',
@@ -269,7 +269,7 @@ describe('finding tasks', () => {
     expect(await count({ state: 'scheduled' })).toBe(1199)
   })
 
-  test('a page ends before its payloads are too many for a frame', async () => {
+  test('a page ends before its payloads exceed the frame size', async () => {
     const payload = 'x'.repeat(250_000)
     const ids = Array.from({ length: 40 }, (_, i) => `large${i}`)
     await bed.done(bed.node.schedule(ids.map(id => ({ id, name: 'quick', after: '1h', payload }))))
@@ -282,7 +282,7 @@ describe('finding tasks', () => {
     expect(all.map(each => each.id).sort()).toEqual([...ids].sort())
   })
 
-  test('a task shows what it is, and was given', async () => {
+  test('task() returns the definition and state', async () => {
     await bed.done(
       bed.node.schedule({ id: 'a', name: 'quick', cron: '0 9 * * 1-5', tz: 'Europe/Paris', tags: ['x'] }),
     )

@@ -33,14 +33,14 @@ async function statesOf(task: string): Promise<string[]> {
 }
 
 describe('overlap', () => {
-  test('allow: each instant has its run', async () => {
+  test('allow: every occurrence runs', async () => {
     await schedule({ name: 'long', every: '1s', overlap: 'allow' })
     await bed.until(4100)
     expect(bed.startsOf('a')).toEqual([1000, 2000, 3000, 4000])
     expect(await statesOf('a')).toEqual(['1000 completed', '2000 running', '3000 running', '4000 running'])
   })
 
-  test('skip: what is due while a run goes on is passed over, visibly', async () => {
+  test('skip: occurrences during an active run are recorded as skipped', async () => {
     await schedule({ name: 'long', every: '1s', overlap: 'skip' })
     await bed.until(7100)
     expect(scheduledOf('a')).toEqual([1000, 4000, 7000])
@@ -55,7 +55,7 @@ describe('overlap', () => {
     ])
   })
 
-  test('queue-one: one waits, and starts when the one before has ended', async () => {
+  test('queue-one: one occurrence waits until the active run ends', async () => {
     await schedule({ name: 'long', every: '1s', overlap: 'queue-one' })
     await bed.until(6200)
     expect(scheduledOf('a')).toEqual([1000, 2000, 4000])
@@ -80,7 +80,7 @@ describe('overlap', () => {
     ])
   })
 
-  test('a run that waits for its next attempt counts as one that goes on', async () => {
+  test('a run in retry backoff counts as active', async () => {
     bed.handle('fails', () => Promise.reject(new Error('no luck')))
     const retry = { kind: 'fixed', base: '2500ms', max: 2 } as const
     await schedule({ name: 'fails', every: '1s', overlap: 'skip', retry })
@@ -101,8 +101,8 @@ describe('overlap', () => {
   })
 })
 
-describe('misfire: what was due while nobody was there', () => {
-  test('once: the latest instant only, and the rest is told as missed', async () => {
+describe('misfire', () => {
+  test('once: only the latest occurrence runs, and the rest count as missed', async () => {
     await schedule({ every: '1h' })
     await bed.until(HOUR + 1000)
     await bed.away(5 * HOUR)
@@ -113,7 +113,7 @@ describe('misfire: what was due while nobody was there', () => {
     expect(scheduledOf('a').at(-1)).toBe(7 * HOUR)
   })
 
-  test('all: each of them, oldest first, up to a cap of the latest', async () => {
+  test('all: the latest occurrences up to max run oldest first', async () => {
     await schedule({ every: '1h', misfire: { kind: 'all', max: 3 } })
     await schedule({ id: 'b', every: '1h', misfire: 'all' })
     await bed.away(5 * HOUR)
@@ -122,7 +122,7 @@ describe('misfire: what was due while nobody was there', () => {
     expect(scheduledOf('b')).toEqual([1, 2, 3, 4, 5].map(n => n * HOUR))
   })
 
-  test('skip: none', async () => {
+  test('skip: no missed occurrence runs', async () => {
     await schedule({ every: '1h', misfire: 'skip' })
     await bed.away(5 * HOUR + 120_000)
     await bed.clock.advanceBy(1000)
@@ -131,7 +131,7 @@ describe('misfire: what was due while nobody was there', () => {
     expect(scheduledOf('a')).toEqual([6 * HOUR])
   })
 
-  test('of a task whose last instants were missed something is kept, so that its id can be used again', async () => {
+  test('reusing the ID of a task that missed its last occurrences starts a new generation', async () => {
     const task = { every: '1h', misfire: 'skip', end: BEGAN_AT + 3 * HOUR } as const
     await schedule(task)
     await bed.away(4 * HOUR)
@@ -146,7 +146,7 @@ describe('misfire: what was due while nobody was there', () => {
   test.each([
     ['once', [10_000]],
     ['skip', []],
-  ] as const)('of a one-shot, %s', async (kind, expected) => {
+  ] as const)('%s applies to a one-off task', async (kind, expected) => {
     const task = await bed.done(
       bed.node.schedule({ id: 'a', name: 'quick', at: BEGAN_AT + 10_000, misfire: kind }),
     )
@@ -156,14 +156,14 @@ describe('misfire: what was due while nobody was there', () => {
     expect(await statesOf('a')).toEqual([`10000 ${kind === 'once' ? 'completed' : 'missed'}`])
   })
 
-  test('late by less than `after` is not missed', async () => {
+  test('an occurrence that is late by less than `after` still runs', async () => {
     await schedule({ every: '1h', misfire: { kind: 'skip', after: '10m' } })
     await bed.away(HOUR + 500_000)
     await bed.clock.advanceBy(10)
     expect(scheduledOf('a')).toEqual([HOUR])
   })
 
-  test('is told to who listens right after the start', async () => {
+  test('the missed event reaches listeners that are added right after startup', async () => {
     await schedule({ every: '1h' })
     await bed.away(5 * HOUR)
     expect(bed.eventsOf('missed')).toMatchObject([
@@ -172,7 +172,7 @@ describe('misfire: what was due while nobody was there', () => {
     expect(bed.eventsOf('started').at(-1)).toMatchObject({ durable: true })
   })
 
-  test('is told to who listens, with its span', async () => {
+  test('the missed event reports the time span after a clock jump', async () => {
     const task = { every: '1m', misfire: 'skip' } as const
     await schedule(task)
     bed.clock.jump(600_000)
@@ -195,7 +195,7 @@ describe('misfire: what was due while nobody was there', () => {
 })
 
 describe('bounds', () => {
-  test('max: so many occurrences, across restarts, and then the task has completed', async () => {
+  test('max limits the occurrences across restarts, and then the task ends', async () => {
     await schedule({ every: '1s', max: 4 })
     await bed.until(2100)
     bed.crash()
@@ -205,7 +205,7 @@ describe('bounds', () => {
     expect(await bed.done(bed.node.task('a'))).toBeNull()
   })
 
-  test('start and end: no occurrence outside', async () => {
+  test('start and end exclude occurrences outside their range', async () => {
     await schedule({ every: '1s', start: BEGAN_AT + 2500, end: BEGAN_AT + 5000, anchor: BEGAN_AT })
     await schedule({ id: 'b', cron: '* * * * * *', start: BEGAN_AT + 2500, end: BEGAN_AT + 4500 })
     await bed.until(10_000)
@@ -213,12 +213,12 @@ describe('bounds', () => {
     expect(scheduledOf('b')).toEqual([3000, 4000])
   })
 
-  test('a schedule without an instant ahead is refused', async () => {
+  test('a schedule without a future occurrence is rejected', async () => {
     const never = { cron: '0 9 * * *', start: BEGAN_AT, end: BEGAN_AT + 1000 }
     await expect(schedule(never)).rejects.toMatchObject({ code: 'INVALID' })
   })
 
-  test('jitter: later by the same share each time, within its bound, and not the same for all', async () => {
+  test('jitter is bounded, constant per task and different between tasks', async () => {
     const ids = Array.from({ length: 30 }, (_, i) => `t${i}`)
     await bed.done(
       bed.node.schedule(ids.map(id => ({ id, name: 'quick', every: '1m', jitter: '20s' }) as const)),
@@ -241,7 +241,7 @@ describe('bounds', () => {
     expect(new Set(delays).size).toBeGreaterThan(25)
   })
 
-  test('every from completion: so long after each end, however long it took', async () => {
+  test('from: completion measures the interval from the end of each run', async () => {
     await schedule({ name: 'long', every: '1s', from: 'completion' })
     await bed.until(12_000)
     const starts = bed.startsOf('a')
@@ -249,7 +249,7 @@ describe('bounds', () => {
     for (const [i, at] of starts.slice(1).entries()) expect(at - (starts[i] as number)).toBeCloseTo(3500, -1)
   })
 
-  test('every instant is served at its millisecond', async () => {
+  test('every occurrence starts within 1 ms of its scheduled time', async () => {
     await schedule({ cron: '*/2 * * * * *' })
     await schedule({ id: 'b', every: '250ms' })
     await bed.until(20_010)
@@ -259,8 +259,8 @@ describe('bounds', () => {
   })
 })
 
-describe('the same id again', () => {
-  test('with the same definition changes nothing, with another replaces it', async () => {
+describe('scheduling an existing ID', () => {
+  test('replaces the task only if the definition differs', async () => {
     const task = { id: 'a', name: 'quick', every: '10s' } as const
     const statuses: string[] = []
     for (const each of [task, task, { ...task, every: '3s' }] as const)
@@ -270,7 +270,7 @@ describe('the same id again', () => {
     expect(scheduledOf('a')).toEqual([3000, 6000])
   })
 
-  test('replaces a waiting run, and lets one under way go on', async () => {
+  test('during an active run also runs the new definition', async () => {
     await schedule({ name: 'long', after: '1s', payload: 1 })
     await bed.until(1500)
     const replaced = await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '10s' }))

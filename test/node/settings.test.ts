@@ -1,4 +1,4 @@
-/** Shared settings at a node that is alone. */
+/** Tests shared settings on a standalone node. */
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
@@ -19,7 +19,7 @@ const valuesOf = (entries: SettingEntries) =>
   Object.fromEntries([...entries].map(([name, { value }]) => [name, value]))
 const values = async () => valuesOf(await bed.done(settings().read('alerts')))
 
-test('changes an entry for who has read it last, and refuses all others', async () => {
+test('changing a setting requires its current version', async () => {
   const made = await bed.done(settings().change('alerts', 'late', { on: true }, null))
   await expect(bed.done(settings().change('alerts', 'late', 1, null))).rejects.toMatchObject({
     code: 'CONFLICT',
@@ -34,7 +34,7 @@ test('changes an entry for who has read it last, and refuses all others', async 
   expect(await bed.done(settings().read('limits'))).toEqual(new Map())
 })
 
-test('has what was acknowledged after a power cut, and after all of it went to the index', async () => {
+test('acknowledged settings survive power failures and index flushes', async () => {
   for (let i = 0; i < 5; i++) {
     await bed.done(settings().update('alerts', `a${i}`, () => i))
     await bed.done(settings().update('alerts', 'count', (n: number | undefined) => (n ?? 0) + 1))
@@ -44,14 +44,14 @@ test('has what was acknowledged after a power cut, and after all of it went to t
   expect(await values()).toEqual({ a0: 0, a1: 1, a2: 2, a3: 3, a4: 4, count: 5 })
 })
 
-test('loses no change of two clients that make theirs at once', async () => {
+test('concurrent updates from two clients are not lost', async () => {
   const other = (bed.attach().node as unknown as LocalNode).settings
   const add = (by: SharedSettings) => by.update('alerts', 'count', (n: number | undefined) => (n ?? 0) + 1)
   await bed.done(Promise.all(Array.from({ length: 40 }, (_, i) => add(i % 2 === 0 ? settings() : other))))
   expect(await values()).toEqual({ count: 40 })
 })
 
-test('tells who watches, at once and at each change, and nobody later', async () => {
+test('a watcher receives the initial value and each change until it unsubscribes', async () => {
   const heard: object[] = []
   const end = settings().watch('alerts', entries => heard.push(valuesOf(entries)))
   await bed.until(20_000)
@@ -64,7 +64,7 @@ test('tells who watches, at once and at each change, and nobody later', async ()
   expect(heard).toHaveLength(2)
 })
 
-test('shows in no list, count or event, and can not be reached as a task', async () => {
+test('settings are hidden from task lists, counters, events and commands', async () => {
   const { node } = bed
   const before = await bed.done(node.status())
   await bed.done(settings().change('alerts', 'late', 1, null))
@@ -78,7 +78,7 @@ test('shows in no list, count or event, and can not be reached as a task', async
   expect(bed.engine.nextDueAt).toBe(Number.POSITIVE_INFINITY)
 })
 
-test('refuses what no setting can have', async () => {
+test('invalid entry names and values are rejected', async () => {
   await expect(settings().change('alerts', '', 1, null)).rejects.toMatchObject({
     code: 'INVALID',
     field: 'entry',

@@ -1,4 +1,4 @@
-/** Which side of a mesh is out when its members do not let each other in. */
+/** Tests which side counts as excluded when mesh members reject each other. */
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
@@ -38,7 +38,7 @@ test.each([
   { what: 'left with the old secret by both others', met: ['a', 'b'], here: [], by: ['a', 'b'], out: true },
   { what: 'refused by nobody', met: ['a'], here: [], by: [], out: false },
   { what: 'refused by strangers', met: [], here: [], by: ['x', 'y'], out: false },
-])('a member that is $what: out $out', ({ met, here, by, out }) => {
+])('a member that is $what is excluded: $out', ({ met, here, by, out }) => {
   const { rejection } = made(['a', 'b'])
   for (const node of met) rejection.connected(node)
   for (const node of met) if (!here.includes(node)) rejection.disconnected(node)
@@ -46,7 +46,7 @@ test.each([
   expect(rejection.asMember !== undefined).toBe(out)
 })
 
-test('it is over once nobody refuses it any more, or it is let in; another version shuts nobody out', async () => {
+test('exclusion ends when rejections stop or a peer connects, and a version mismatch never causes it', async () => {
   const { clock, rejection } = made(['a', 'b'])
   refuse(rejection, 'a', 'OTHER_VERSION')
   expect(rejection.asMember).toBeUndefined()

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { afterAll, describe, expect, test } from 'vitest'
 
-/** A program that is nothing but a node, with `signals: true`. */
+/** Tests a process that only runs a node with `signals: true`. */
 
 const source = new URL('../../src/index.ts', import.meta.url).href
 const children: ChildProcess[] = []
@@ -11,7 +11,10 @@ afterAll(() => {
   for (const child of children) child.kill('SIGKILL')
 })
 
-/** A process whose node runs one handler that takes so long, and heeds no signal; resolves when it runs. `said` grows. */
+/**
+ * Starts a process whose handler takes `handlerMs` and ignores aborts. Resolves once the handler runs. `said` collects
+ * the output.
+ */
 async function program(handlerMs: number, more = ''): Promise<ChildProcess & { said: string }> {
   const script = `import { createNode } from ${JSON.stringify(source)}
 const wait = async () => {
@@ -35,13 +38,13 @@ await node.schedule({ name: 'wait' })`
   return program
 }
 
-/** Once it has said all that it had to say. */
+/** Returns the exit code once all output has been read. */
 async function codeOf(child: ChildProcess): Promise<number | null> {
   if (child.stdout?.closed === false) await once(child, 'close')
   return child.exitCode
 }
 
-/** A program with a long run, so many ms after it has heard a signal. */
+/** Signals a process during a long run, and resolves `ms` after it has received the signal. */
 async function signalled(signal: NodeJS.Signals, ms: number): Promise<ChildProcess> {
   const child = await program(
     60_000,
@@ -52,9 +55,9 @@ async function signalled(signal: NodeJS.Signals, ms: number): Promise<ChildProce
   return child
 }
 
-describe.concurrent('a signal', () => {
+describe.concurrent('signal handling', () => {
   test.each(['SIGINT', 'SIGTERM'] as const)(
-    '%s lets the running handler end, and then the process',
+    '%s lets the active handler finish before the process exits',
     async signal => {
       const child = await program(600)
       child.kill(signal)
@@ -63,7 +66,7 @@ describe.concurrent('a signal', () => {
     },
   )
 
-  test('that comes twice at once, as a terminal and npm send it, counts once', async () => {
+  test('an immediate duplicate signal, as from a terminal and npm, counts once', async () => {
     const child = await program(600, "process.once('SIGINT', () => process.kill(process.pid, 'SIGINT'))")
     child.kill('SIGINT')
     expect(await codeOf(child)).toBe(0)
@@ -72,7 +75,7 @@ describe.concurrent('a signal', () => {
   test.each([
     ['SIGINT', 130],
     ['SIGTERM', 143],
-  ] as const)('a second %s ends the process at once, with code %i', async (signal, code) => {
+  ] as const)('a second %s exits immediately with code %i', async (signal, code) => {
     const child = await signalled(signal, 300)
     expect(child.exitCode).toBeNull()
     child.kill(signal)
@@ -80,7 +83,7 @@ describe.concurrent('a signal', () => {
     expect(child.said).not.toContain('ended')
   })
 
-  test('of another kind is a second one as well', async () => {
+  test('a different signal counts as the second signal', async () => {
     const child = await signalled('SIGINT', 0)
     child.kill('SIGTERM')
     expect(await codeOf(child)).toBe(143)

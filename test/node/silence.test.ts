@@ -1,4 +1,4 @@
-/** With nobody listening, a node says by itself what goes wrong. */
+/** A node logs problems itself when no event listener is registered. */
 
 import { afterEach, expect, test } from 'vitest'
 import { createNode, type Node } from '../../src/index.ts'
@@ -17,7 +17,7 @@ const fails = (): never => {
   throw new TypeError('no luck')
 }
 
-test('a run that failed for good, and a name without a handler, are told once', async () => {
+test('permanent failures and a missing handler are logged once', async () => {
   const node = await createNode({ log, handlers: { fails } })
   nodes.push(node as unknown as Node)
   const tasks = await node.schedule([1, 2, 3].map(() => ({ name: 'fails', retry: false }) as const))
@@ -30,7 +30,7 @@ test('a run that failed for good, and a name without a handler, are told once', 
   ])
 })
 
-test('who listens is not told twice', async () => {
+test('a failure is not logged if a listener receives it', async () => {
   const node = await createNode({ log, handlers: { fails } })
   nodes.push(node as unknown as Node)
   const heard = new Promise(resolve => node.on('failing', resolve))
@@ -42,7 +42,7 @@ test('who listens is not told twice', async () => {
 test.each([
   ['performance', 'exactly-once'],
   ['economy', 'at-most-once'],
-] as const)('in a mesh as on one node, plain tasks of the profile %s are %s', async (profile, guarantee) => {
+] as const)('in a mesh, the %s profile defaults to %s without a warning', async (profile, guarantee) => {
   const node = await createNode({
     log,
     profile,
@@ -56,6 +56,6 @@ test.each([
   expect(lines).toEqual([])
 })
 
-test('log takes false or a function', async () => {
+test('the log option rejects true', async () => {
   await expect(createNode({ log: true as never })).rejects.toMatchObject({ code: 'INVALID', field: 'log' })
 })

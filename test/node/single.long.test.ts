@@ -23,7 +23,7 @@ const start = async (join: readonly string[], mesh = {}) =>
     }),
   )
 
-test('one node acts for all tasks, and the next one when it is gone', async () => {
+test('one node owns all tasks, and another takes over when it stops', async () => {
   const first = await start([])
   const others = [await start([first.address as string]), await start([first.address as string])]
   const nodes = [first, ...others]
@@ -32,7 +32,7 @@ test('one node acts for all tasks, and the next one when it is gone', async () =
     const views = await Promise.all(nodes.map(node => node.status()))
     return views.every(({ mesh }) => mesh?.stores.length === 3 && mesh.ranges.belowReplicas === 0)
   }, 'three nodes, with copies')
-  // Copies are whole before the range is handed to the first of its list, and in between nobody acts.
+  // Replication finishes before a range is handed to its first replica. The range has no owner during the handover.
   await eventually(async () => {
     const head = (await first.ring('any')).range?.list[0]?.store
     const views = await Promise.all(nodes.map(node => node.status()))
@@ -51,7 +51,7 @@ test('one node acts for all tasks, and the next one when it is gone', async () =
   expect((await Promise.all(rest.map(owned))).toSorted()).toEqual([0, 1])
 })
 
-test('who was told otherwise is not let in, and says why', async () => {
+test('a node with a different mesh.ownership is rejected with the reason', async () => {
   const first = await start([])
   const other = all.add(
     await createNode({

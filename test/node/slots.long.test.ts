@@ -1,4 +1,4 @@
-/** Processes that share one data directory, as PM2 and node:cluster start them: real ones, that are killed. */
+/** Tests real processes that share one data directory, as under PM2 or node:cluster. */
 
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
@@ -29,7 +29,7 @@ function start(options: object): NodeProcess {
 }
 
 describe('the slots of a data directory', () => {
-  test('are taken by a process each; that of a killed one by the next, with its store', async () => {
+  test('each belong to one process, and a new process inherits the slot and store of a killed one', async () => {
     const [first, api] = [await freePorts(3), await freePorts(3)]
     const options = {
       dataDir: directory,
@@ -62,7 +62,7 @@ describe('the slots of a data directory', () => {
     expect(next.said).toMatchObject({ slot: 2, store: dead.said.store })
   })
 
-  test('are for nodes of a mesh with a data directory, which is not already of one node', async () => {
+  test('require listen and a dataDir that no single node has used', async () => {
     const mesh = { listen: '127.0.0.1:0', mesh: { secret: 'what only these processes know' } }
     await expect(createNode({ dataDir: directory, slots: 2 })).rejects.toMatchObject({ field: 'listen' })
     await expect(createNode({ ...mesh, slots: 2 })).rejects.toMatchObject({ field: 'slots' })
@@ -76,7 +76,7 @@ describe('the slots of a data directory', () => {
   })
 })
 
-/** The first of so many free ports in a row. */
+/** Returns the first of `count` consecutive free ports. */
 async function freePorts(count: number): Promise<number> {
   for (;;) {
     const first = await freePort()

@@ -1,4 +1,4 @@
-/** Spans over real nodes and a real provider: from the call that schedules to the run on another node. */
+/** Tests trace propagation from schedule() to a run on another node, with a real tracer provider. */
 
 import { context, propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node'
@@ -65,7 +65,7 @@ test('a run is a span that is linked to the call that scheduled it', async () =>
   expect(spansOf('run bad')[0]?.status).toEqual({ code: SpanStatusCode.ERROR, message: 'no' })
 })
 
-test('the link reaches a run on another node, and one of a client', async () => {
+test('the span link reaches runs on another node and on a client', async () => {
   const mesh = { secret: SECRET, name: 'spans' }
   const one = await started({ listen: '127.0.0.1:0', mesh })
   const join = [one.address as string]

@@ -6,7 +6,7 @@ import type { MemberState, MemberView, StoreId, ViewStore } from '../../src/prot
 
 const RANGES = 64
 
-/** `a`: store aaaa... of node a; `a2`: a second store of it. */
+/** Builds a membership view. The key `a` is a member of node a, and `a2` is a second member of that node. */
 function viewOf(states: Readonly<Record<string, MemberState>>, replicas = 3): MemberView {
   const stores = Object.entries(states).map(
     ([name, state]): ViewStore => ({
@@ -46,7 +46,7 @@ function partsOf(view: MemberView, unready: readonly string[] = [], knows = true
 const id = (name: string): string => name.padEnd(32, '0')
 
 describe('the ring', () => {
-  test('tells of each node what it acts for and keeps, all its stores together', () => {
+  test('reports the owned and replicated ranges of each node across all its members', () => {
     const parts = partsOf(viewOf({ a: 'live', a2: 'gone', b: 'live', c: 'live', d: 'away' }))
     const ring = ringView(parts)
     expect(ring.nodes.map(({ node, stores }) => [node, stores.length])).toEqual([
@@ -69,12 +69,12 @@ describe('the ring', () => {
       expect(ring.nodes[place as number]?.node).toBe(parts.placement.owner(range)?.node)
   })
 
-  test('counts ranges for which nobody acts', () => {
+  test('counts ranges without an owner', () => {
     const { nodes, unowned } = ringView(partsOf(viewOf({ a: 'away', b: 'away' })))
     expect([nodes.map(({ owned }) => owned), unowned]).toEqual([[0, 0], RANGES])
   })
 
-  test('of an id tells who keeps its range, who is ready, and who acts', () => {
+  test('reports the replicas, their readiness and the owner for a task ID', () => {
     const view = viewOf({ a: 'live', b: 'live', c: 'live' })
     const range = ringView(partsOf(view, [id('a')]), { id: 'x', range: 5 }).range
     expect(range?.list.map(({ store }) => store).toSorted()).toEqual([id('a'), id('b'), id('c')])
@@ -95,16 +95,19 @@ test.each<[string, Readonly<Record<string, MemberState>>, number, number]>([
   ['one of a pair is away, where one copy counts', { a: 'live', b: 'away' }, RANGES, 0],
   ['there is only one', { a: 'live' }, 0, 0],
   ['there is none yet', {}, 0, RANGES],
-])('copies are missing, and changes not acknowledged: %s', (_, states, belowReplicas, belowQuorum) => {
-  expect(shortages(partsOf(viewOf(states)))).toEqual({ belowReplicas, belowQuorum })
-})
+])(
+  'shortages counts the ranges below the replica count and below quorum: %s',
+  (_, states, belowReplicas, belowQuorum) => {
+    expect(shortages(partsOf(viewOf(states)))).toEqual({ belowReplicas, belowQuorum })
+  },
+)
 
-test('a copy under way is none yet, but its store can acknowledge', () => {
+test('a replica that is still syncing counts for the quorum but not for the replica count', () => {
   const parts = partsOf(viewOf({ a: 'live', b: 'live', c: 'live' }), [id('c')])
   expect(shortages(parts)).toEqual({ belowReplicas: RANGES, belowQuorum: 0 })
 })
 
-describe('who is forgotten', () => {
+describe('storesToForget', () => {
   const { stores } = viewOf({ a1111111: 'live', a2222222: 'away', b1111111: 'live', c1111111: 'gone' })
   const named = (who: string): string[] => storesToForget(stores, who).map(({ store }) => store)
 
@@ -114,7 +117,7 @@ describe('who is forgotten', () => {
     ['node-of-c', ['c1111111']],
     ['de-of-c', ['c1111111']],
     ['node-of-a', ['a2222222']],
-  ])('%s means %j', (who, names) => {
+  ])('resolves %s to %j', (who, names) => {
     expect(named(who)).toEqual(names.map(id))
   })
 
@@ -124,11 +127,11 @@ describe('who is forgotten', () => {
     ['x'.repeat(32), 'NOT_FOUND'],
     ['node-of-b', 'CONFLICT'],
     [id('a1111111'), 'CONFLICT'],
-  ])('%s is refused: %s', (who, code) => {
+  ])('rejects %s with %s', (who, code) => {
     expect(() => named(who)).toThrow(expect.objectContaining({ code }))
   })
 
-  test('a piece that is of two nodes is refused', () => {
+  test('rejects a suffix that matches two nodes', () => {
     const twins = stores.map(each => ({ ...each, node: `${each.store.slice(0, 2)}-same-end` }))
     expect(() => storesToForget(twins, 'same-end')).toThrow('more than one node')
   })

@@ -1,4 +1,4 @@
-/** Runs with steps in a real process that is killed at any moment: by what the steps wrote to a file. */
+/** Kills a real process at random times during workflow runs, and checks the file that the steps write. */
 
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -27,7 +27,7 @@ async function started(tasks: number): Promise<NodeProcess> {
   return running
 }
 
-test('no step whose result was given is done again, whenever the process dies, and each run ends', async () => {
+test('random kills never repeat a step whose result was delivered, and every run finishes', async () => {
   let node = await started(TASKS)
   for (let kills = 0; kills < KILLS; kills++) {
     await sleep(50 + Math.random() * 900)
@@ -52,6 +52,6 @@ test('no step whose result was given is done again, whenever the process dies, a
   }
   expect(ended.size).toBe(TASKS)
   expect(given.size).toBe(5 * TASKS)
-  // The handlers were entered again, and got what they had got.
+  // The handlers were replayed and received the same results.
   expect(repeated).toBeGreaterThan(TASKS)
 })

@@ -1,6 +1,6 @@
 /**
- * Strict tasks in a mesh of real processes, one of which sleeps for longer than the others wait for it, is on a machine that was suspended, or
- * has its clock set: judged by what handlers and callers wrote to a file.
+ * Tests strict tasks in a mesh of real processes. One process is stopped past the failure timeout, is suspended with
+ * its machine, or has its clock changed. The checks read a log that handlers and callers write.
  */
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -40,7 +40,7 @@ const told = (): string => readFileSync(story, 'utf8')
 const sees = (what: (said: Report) => boolean, but?: StrictNode): boolean =>
   nodes.every(node => node === but || what(node.said))
 
-/** Each node gets some that run for long from now on, and some that are due one after the other. */
+/** Schedules long-running tasks and tasks with staggered due times on each node. */
 function load(name: string, lastsMs: number): StrictTask[] {
   const made: StrictTask[] = []
   for (const node of nodes) {
@@ -61,13 +61,13 @@ function load(name: string, lastsMs: number): StrictTask[] {
 const startedOf = (those: readonly StrictTask[], kind: string): number =>
   those.filter(({ id }) => id.includes(kind) && told().includes(`starts ${id} `)).length
 
-/** The node stands still until the others have begun its runs again; `wakes` comes just before it goes on. */
+/** Suspends the node until its peers have restarted its runs. Calls `wakes` just before resuming it. */
 async function stoppedUntilReplaced(
   node: StrictNode,
   name: string,
   wakes: (ms: number) => void,
 ): Promise<void> {
-  // No long one ends before the node stands still, however late the last begins.
+  // The hold file keeps all long runs active until the node is suspended.
   writeFileSync(`${story}.hold`, '')
   const made = load(name, 12_000)
   await eventually(() => startedOf(made, 'long') === 72, 'all long ones have begun', 60_000)
@@ -97,20 +97,20 @@ function isAgain(id: string): boolean {
 
 const broken = (looksAtFences: boolean): string[] => brokenGuarantees(tasks, told(), { looksAtFences })
 
-test('a process that stood still ends no run over a newer attempt, and starts none again', async () => {
+test('strict guarantees hold when a process is stopped and resumed', async () => {
   await stoppedUntilReplaced(nodes[0] as StrictNode, 'stopped', () => undefined)
   expect(broken(true)).toEqual([])
-  // The check has teeth: its late ends would have counted.
+  // Verify that the check can fail: without fences, the late completions are violations.
   expect(broken(false).join('\n')).toContain('ended twice')
 })
 
-test('nor does one on a machine that was suspended, whose running clock does not show it', async () => {
+test('strict guarantees hold after a machine suspend that the monotonic clock does not show', async () => {
   const node = nodes[1] as StrictNode
   await stoppedUntilReplaced(node, 'suspended', sleptMs => node.setClock({ sleptMs }))
   expect(broken(true)).toEqual([])
 })
 
-test('nor one whose clock is set an hour ahead, and back', async () => {
+test('strict guarantees hold when a clock jumps an hour ahead and back', async () => {
   const node = nodes[2] as StrictNode
   const made = load('set', 6000)
   const later = { id: 'set-later', guarantee: 'at-most-once', at: Date.now() + HOUR_MS / 2, ms: 0 } as const

@@ -9,7 +9,7 @@ import type { RunView } from '../../src/model/task/views.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
 import { checkLatencyInSoak } from '../support/latency.ts'
 
-/** Real threads and real time, as little of it as will do. */
+/** Tests the behaviour that needs real threads and real time. */
 
 let data: string
 const nodes: Node[] = []
@@ -33,7 +33,7 @@ async function started(
   return { node, thread: await made }
 }
 
-/** Nothing else happens in this thread. */
+/** Blocks the current thread. */
 function block(ms: number): void {
   const until = performance.now() + ms
   while (performance.now() < until);
@@ -52,14 +52,14 @@ function nextEvent<T extends EngineEvent['type']>(
   })
 }
 
-test('an event that is none is refused, as its listener would never be called', async () => {
+test('on() rejects an unknown event type or a missing listener', async () => {
   const { node } = await started()
   expect(() => node.on('runs' as 'run', () => undefined)).toThrow(/type is "runs"\. Expected one of run, /)
   expect(() => node.on('run', undefined as never)).toThrow(/listener is undefined/)
 })
 
 describe('a main thread that is blocked', () => {
-  test('learns why the engine could not start, also when it hears of the end of its thread first', async () => {
+  test('receives the startup error even if the thread exit arrives first', async () => {
     await writeFile(join(data, 'thesis.tex'), 'x')
     const thread = new Promise<Thread>(resolve => process.once('worker', resolve))
     const starting = expect(createNode({ dataDir: data })).rejects.toMatchObject({ code: 'STORE_FORMAT' })
@@ -82,7 +82,7 @@ describe('a main thread that is blocked', () => {
     const wakeUps = (await node.status()).wakeUps
     block(4500)
     const freeAt = Date.now()
-    // While its handler goes on, startedAt of a run is when the engine handed it out.
+    // While a handler is active, startedAt is the time at which the engine dispatched the run.
     const runs = await Promise.all([...ids, 'tick'].map(id => node.runs(id)))
     const status = await node.status()
     const firstOfEach = runs.slice(0, ids.length).map(([run]) => run as RunView)
@@ -125,7 +125,7 @@ describe('a handler', () => {
       },
       'circular',
     ],
-  ])('that %s: a run event says so, and so do result() and runs()', async (_, handler, why) => {
+  ])('that %s is reported as failed by the run event, result() and runs()', async (_, handler, why) => {
     const { node } = await started({ handlers: { handler } })
     const event = nextEvent(node, 'run')
     const task = await node.schedule({ name: 'handler', retry: false })
@@ -136,7 +136,7 @@ describe('a handler', () => {
     expect(await node.runs(task.id)).toMatchObject([run])
   })
 
-  test('that nobody has: an event says so, until somebody has it', async () => {
+  test('that is missing is reported by no-worker events until it is registered', async () => {
     const { node } = await started()
     const missing = nextEvent(node, 'no-worker')
     const task = await node.schedule({ name: 'not-here', payload: 5 })
@@ -164,7 +164,7 @@ describe('a handler', () => {
 })
 
 describe('an engine that dies', () => {
-  test('leaves the process alive, and everybody is told', async () => {
+  test('leaves the process alive, rejects pending calls and aborts handlers', async () => {
     let aborted: unknown
     const { node, thread } = await started({
       dataDir: data,
@@ -184,8 +184,8 @@ describe('an engine that dies', () => {
       code: 'ENGINE_STOPPED',
       message: expect.stringContaining('The engine crashed'),
     })
-    // Its start is written a little later. With a write under way LevelDB may take the whole process along: it has
-    // threads of its own, and nothing in the library ends the engine's thread from outside.
+    // Wait until the run's start is written. Terminating the thread during a write can crash the process, because
+    // LevelDB has its own threads. The library itself never terminates the engine thread.
     while ((await node.status()).counters.commits < 2) await new Promise(resolve => setImmediate(resolve))
     await node.schedule({ name: 'long', after: '1h' })
     await thread.terminate()
@@ -195,7 +195,7 @@ describe('an engine that dies', () => {
     await expect(node.status()).rejects.toMatchObject({ code: 'ENGINE_STOPPED' })
     await node.close()
 
-    // Its directory is free again, and what was acknowledged is there.
+    // The directory is unlocked and contains the acknowledged task.
     const { node: second } = await started({ dataDir: data, handlers: { long: run => run.attempt } })
     await expect.poll(async () => (await second.runs('kept'))[0]?.state).toBe('completed')
   })
@@ -216,9 +216,9 @@ describe('a node without a data directory', () => {
 })
 
 describe('close', () => {
-  test('lets running handlers end, aborts what takes too long, and that runs again at the next start, with all its attempts', async () => {
+  test('waits for active handlers, and an aborted run restarts later without losing an attempt', async () => {
     const reasons: unknown[] = []
-    // Not asked of the node: on a busy machine the short one may have ended before it answers.
+    // Count starts locally. On a busy machine, the short run could end before the node responds to a query.
     let begun = 0
     const { node } = await started({
       dataDir: data,

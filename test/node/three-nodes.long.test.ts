@@ -8,9 +8,9 @@ describe('three nodes over real connections', () => {
   const ranOf = (those: readonly Made[], prefix: string): string[] =>
     those.flatMap(({ ran }) => ran.filter(id => id.startsWith(prefix))).toSorted()
 
-  test('divide the tasks, and each runs once, at the node that acts for it', async () => {
+  test('share the tasks and run each once on its owner', async () => {
     const ids = Array.from({ length: 60 }, (_, i) => `task-${i}`)
-    // One node takes them all.
+    // Schedule all tasks through one node.
     const tasks = await mesh.nodes[0].node.schedule(ids.map(id => ({ id, name: 'work', after: 50 })))
     expect(tasks.every(({ copies }) => copies >= 2)).toBe(true)
     await eventually(() => ranOf(mesh.nodes, 'task-').length >= 60, 'all ran')
@@ -18,7 +18,7 @@ describe('three nodes over real connections', () => {
     for (const { ran } of mesh.nodes) expect(ran.length).toBeGreaterThan(0)
   })
 
-  test('take any call, and answer for the whole mesh', async () => {
+  test('each serve calls for the whole mesh', async () => {
     const [one, two, third] = mesh.nodes
     const ids = Array.from({ length: 30 }, (_, i) => `call-${String(i).padStart(2, '0')}`)
     await one.node.schedule(ids.map(id => ({ id, name: 'work', after: 60_000 })))
@@ -28,7 +28,7 @@ describe('three nodes over real connections', () => {
     expect(await listOf(third.node.tasks({ state: 'scheduled' }))).toEqual([])
   })
 
-  test('take a message for a task that another one owns', async () => {
+  test('forward a message to the owner of its task', async () => {
     const [one, two] = mesh.nodes
     const ids = Array.from({ length: 12 }, (_, i) => `told-${i}`)
     await one.node.schedule(ids.map(id => ({ id, name: 'work', after: 60_000 })))
@@ -37,7 +37,7 @@ describe('three nodes over real connections', () => {
     for (const id of ids) await two.node.cancel(id)
   })
 
-  test('wait for the result of a task that another one owns', async () => {
+  test('return the result of a task that another node owns', async () => {
     const [one, two] = mesh.nodes
     const tasks = await Promise.all(
       Array.from({ length: 12 }, (_, i) => one.node.schedule({ id: `wait-${i}`, name: 'work', after: 200 })),
@@ -48,7 +48,7 @@ describe('three nodes over real connections', () => {
       expect((await two.node.runs(id)).map(({ state }) => state)).toEqual(['completed'])
   })
 
-  test('go on without one of them, and it comes back under its own name', async () => {
+  test('continue when one node stops, and it rejoins with the same ID', async () => {
     const [first, second, third] = mesh.nodes
     const ids = Array.from({ length: 24 }, (_, i) => `left-${i}`)
     await first.node.schedule(ids.map(id => ({ id, name: 'work', after: 4000 })))

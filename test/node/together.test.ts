@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { BEGAN_AT, Bed, listed } from './bed.ts'
 
-/** Two features at a time. */
+/** Tests interactions between pairs of features. */
 
 let bed: Bed
 
@@ -24,7 +24,7 @@ async function statesOf(task: string): Promise<string[]> {
 describe('overlap: queue-one', () => {
   const task = { id: 'a', name: 'long', every: '2s', overlap: 'queue-one' } as const
 
-  test('with cancel of the run under way: the one that waits starts', async () => {
+  test('starts the queued run when the active run is cancelled', async () => {
     await bed.done(bed.node.schedule(task))
     await bed.until(4500)
     const [first] = (await bed.done(bed.node.task('a')))?.open ?? []
@@ -35,7 +35,7 @@ describe('overlap: queue-one', () => {
     expect((await statesOf('a')).slice(0, 2)).toEqual(['2000 cancelled', '4000 completed'])
   })
 
-  test('with cancel of the run that waits: it never starts', async () => {
+  test('never starts a queued run that was cancelled', async () => {
     await bed.done(bed.node.schedule(task))
     await bed.until(4500)
     const waiting = (await bed.done(bed.node.task('a')))?.open.at(-1)
@@ -46,7 +46,7 @@ describe('overlap: queue-one', () => {
     expect((await statesOf('a')).slice(0, 2)).toEqual(['2000 completed', '4000 cancelled'])
   })
 
-  test('with a timeout: the one that waits starts when the one before has failed', async () => {
+  test('starts the queued run when the active run times out', async () => {
     await bed.done(bed.node.schedule({ ...task, timeout: '3s', retry: false }))
     await bed.until(5500)
     expect(bed.startsOf('a')).toEqual([2000, 5000])
@@ -54,7 +54,7 @@ describe('overlap: queue-one', () => {
     expect((await statesOf('a')).slice(0, 2)).toEqual(['2000 failed', '4000 failed'])
   })
 
-  test('with pause: what waits already goes on', async () => {
+  test('starts the queued run even if the task is paused', async () => {
     await bed.done(bed.node.schedule(task))
     await bed.until(4500)
     await bed.done(bed.node.pause('a'))
@@ -62,18 +62,21 @@ describe('overlap: queue-one', () => {
     expect(bed.startsOf('a')).toEqual([2000, 7000])
   })
 
-  test.each(['at-most-once', 'exactly-once'] as const)('with %s: one after the other', async guarantee => {
-    await bed.done(bed.node.schedule({ ...task, guarantee }))
-    await bed.until(12_500)
-    expect(bed.entered.map(each => each.scheduledAt)).toEqual([2000, 4000, 8000])
-    expect((await statesOf('a')).slice(0, 3)).toEqual(['2000 completed', '4000 completed', '6000 skipped'])
-  })
+  test.each(['at-most-once', 'exactly-once'] as const)(
+    'runs %s occurrences sequentially',
+    async guarantee => {
+      await bed.done(bed.node.schedule({ ...task, guarantee }))
+      await bed.until(12_500)
+      expect(bed.entered.map(each => each.scheduledAt)).toEqual([2000, 4000, 8000])
+      expect((await statesOf('a')).slice(0, 3)).toEqual(['2000 completed', '4000 completed', '6000 skipped'])
+    },
+  )
 })
 
 describe('a run that waits for its next attempt', () => {
   const retry = { kind: 'fixed', base: '10s', max: 3 } as const
 
-  test.each(['cancel', 'replace'] as const)('makes none after %s', async how => {
+  test.each(['cancel', 'replace'] as const)('is not retried after %s', async how => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry }))
     await bed.clock.advanceBy(1000)
     if (how === 'cancel') await bed.done(bed.node.cancel('a'))
@@ -84,7 +87,7 @@ describe('a run that waits for its next attempt', () => {
     expect(bed.entered.map(each => each.name)).toEqual(how === 'cancel' ? ['fails'] : ['fails', 'quick'])
   })
 
-  test('of a paused task makes it all the same', async () => {
+  test('is retried even if the task is paused', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', every: '1m', retry }))
     await bed.until(61_000)
     await bed.done(bed.node.pause('a'))
@@ -99,7 +102,7 @@ describe('a run that waits for its next attempt', () => {
   })
 })
 
-describe('a run by hand', () => {
+describe('a triggered run', () => {
   test('starts whatever the overlap policy says', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'long', every: '1m', overlap: 'skip' }))
     await bed.until(61_000)
@@ -108,7 +111,7 @@ describe('a run by hand', () => {
     expect(bed.startsOf('a')).toEqual([60_000, 61_000])
   })
 
-  test('of a one-shot that waits leaves its instant as it is', async () => {
+  test('does not change the due time of a one-off task', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '1m' }))
     const { nextAt } = (await bed.done(bed.node.task('a'))) ?? {}
     await bed.done(bed.node.trigger('a'))
@@ -120,7 +123,7 @@ describe('a run by hand', () => {
     expect(await bed.done(bed.node.task('a'))).toBeNull()
   })
 
-  test('of a dead task runs it again, and if it completes the task is dead no more', async () => {
+  test('removes a dead task from the dead list if it completes', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', retry: false }))
     await bed.clock.advanceBy(100)
     bed.handle('fails', () => 'better now')
@@ -141,8 +144,8 @@ describe('a run by hand', () => {
   })
 })
 
-describe('a recurring task that came to its end', () => {
-  test('dead with its last run can be driven again, after a restart too', async () => {
+describe('a recurring task that reached max', () => {
+  test('can retry its failed last run, even after a restart', async () => {
     await bed.done(bed.node.schedule({ id: 'a', name: 'fails', every: '1s', max: 2, retry: false }))
     await bed.until(3000)
     expect((await bed.done(bed.node.task('a')))?.state).toBe('dead')
@@ -155,7 +158,7 @@ describe('a recurring task that came to its end', () => {
     expect((await bed.done(bed.node.runs('a')))[0]).toMatchObject({ result: 'better now' })
   })
 
-  test('does not begin again, and goes on where its max is greater', async () => {
+  test('resumes only if max is raised', async () => {
     const task = { id: 'a', name: 'quick', every: '1s', max: 2 } as const
     await bed.done(bed.node.schedule(task))
     await bed.until(5000)
@@ -169,7 +172,7 @@ describe('a recurring task that came to its end', () => {
   })
 })
 
-test('a guarantee does not change while the task lives', async () => {
+test('the guarantee of an existing task cannot be changed', async () => {
   await bed.done(bed.node.schedule({ id: 'a', name: 'quick', after: '1m' }))
   const change = bed.node.schedule({ id: 'a', name: 'quick', after: '1m', guarantee: 'at-most-once' })
   await expect(bed.done(change)).rejects.toMatchObject({ code: 'CONFLICT' })

@@ -20,11 +20,11 @@ afterEach(async () => {
 })
 
 const OTHER_SECRET = 'what only the other nodes know'
-/** Watched for so long: a dial that fails waits longer each time, up to 5 s, so there are some 8 in it. */
+/** The observation period. Failed dials back off up to 5 s, so it covers about 8 dials. */
 const WATCHED_MS = 6000
 const DIALS_MAX = 16
 
-test('two meshes of different secrets that name each other in join leave each other alone', async () => {
+test('two meshes with different secrets stay separate when they list each other in join', async () => {
   const ports = await Promise.all([freePort(), freePort(), freePort(), freePort()])
   const [a1, a2, b1, b2] = ports.map(port => `127.0.0.1:${port}`) as [string, string, string, string]
   const [toA1, toB1] = [await door(a1), await door(b1)]
@@ -53,12 +53,12 @@ test('two meshes of different secrets that name each other in join leave each ot
     await new Promise(resolve => setTimeout(resolve, 200))
   }
   for (const [at, { dials, address }] of doors.entries()) {
-    // Two nodes dial the first of b, one the first of a.
+    // Two nodes dial b1, and one node dials a1.
     const diallers = address === toB1.address ? 2 : 1
     expect(dials, 'it is dialled at all').toBeGreaterThan(0)
     expect(dials - (before[at] as number)).toBeLessThanOrEqual(diallers * DIALS_MAX)
   }
-  // Each is told once of the address that it dials, once of the machine that dials it.
+  // Each node reports at most one outgoing and one incoming rejection.
   for (const { refusals } of nodes) {
     expect(new Set(refusals)).toEqual(new Set(['SECRET_DIFFERS']))
     expect(refusals.length).toBeLessThanOrEqual(2)
@@ -71,7 +71,7 @@ async function storesOf({ node }: Made): Promise<string[]> {
   return (mesh?.stores ?? []).map(({ store }) => store).toSorted()
 }
 
-/** Another address of a node, at which each dial is counted. */
+/** A proxy in front of a node that counts incoming connections. */
 class CountingDoor {
   dials = 0
   readonly #server: Server

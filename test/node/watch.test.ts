@@ -1,4 +1,4 @@
-/** node.watch() at a node that is alone. */
+/** Tests node.watch() on a standalone node. */
 
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { MeshEvent, WatchFilter } from '../../src/api/types.ts'
@@ -17,7 +17,7 @@ beforeEach(async () => {
 
 afterEach(() => bed.stop())
 
-/** All events from now on, as they come. */
+/** Collects all future events in the returned array. */
 function watched(filter?: WatchFilter): MeshEvent[] {
   const events: MeshEvent[] = []
   const watch = async (): Promise<void> => {
@@ -29,7 +29,7 @@ function watched(filter?: WatchFilter): MeshEvent[] {
 
 const typesOf = (events: readonly MeshEvent[]): string[] => events.map(({ type }) => type)
 
-test('tells of a task what happens with it, with its handler, its run, the node and the instant', async () => {
+test('watch() reports task events with the handler, run, node and time', async () => {
   const events = watched()
   await bed.until(60)
   await bed.done(bed.node.schedule({ name: 'mail', id: 'm', after: 100, tags: ['eu'] }))
@@ -48,7 +48,7 @@ test('tells of a task what happens with it, with its handler, its run, the node 
   ])
 })
 
-test('tells of retries, failures and missing handlers, with the error', async () => {
+test('watch() reports retries, failures and missing handlers', async () => {
   const events = watched()
   await bed.until(60)
   await bed.done(bed.node.schedule({ name: 'fail', id: 'f', retry: { max: 2, base: 10, jitter: false } }))
@@ -64,7 +64,7 @@ test('tells of retries, failures and missing handlers, with the error', async ()
     })
 })
 
-test('tells only of what fits the filter', async () => {
+test('watch() reports only events that match the filter', async () => {
   const ofMail = watched({ name: 'mail' })
   const ends = watched({ types: ['run'], tag: 'eu' })
   await bed.until(60)
@@ -75,7 +75,7 @@ test('tells only of what fits the filter', async () => {
   expect(ends).toMatchObject([{ type: 'run', task: 'b', state: 'failed' }])
 })
 
-test('ends with the loop, with its signal, and with the node; then no event is made any more', async () => {
+test('watch() ends on break, on abort and when the node closes', async () => {
   const ends: string[] = []
   const aborts = new AbortController()
   const watch = async (what: string, filter?: WatchFilter, isShort = false): Promise<void> => {
@@ -98,7 +98,7 @@ test('ends with the loop, with its signal, and with the node; then no event is m
   expect(ends).toEqual(['loop', 'signal', 'node'])
 })
 
-test('costs nothing once nobody watches', async () => {
+test('the engine stops recording events after the last watcher leaves', async () => {
   const events = bed.node.watch()
   await bed.until(100)
   expect(bed.engine.events.watcher).toBeDefined()
@@ -107,7 +107,7 @@ test('costs nothing once nobody watches', async () => {
   expect(bed.engine.events.watcher).toBeUndefined()
 })
 
-test('a reader that comes late to many events sees a gap, and what came last', async () => {
+test('a slow reader receives a gap event and the newest events', async () => {
   const events = bed.node.watch({ types: ['scheduled'] })
   await bed.until(60)
   const count = 30_000
@@ -129,7 +129,7 @@ test('a reader that comes late to many events sees a gap, and what came last', a
   expect(told).toBe(count + 1)
 })
 
-test('refuses what can not be watched', () => {
+test('watch() rejects invalid filters', () => {
   for (const [filter, field] of [
     [{ types: ['runs'] }, 'types'],
     [{ name: 'a b' }, 'name'],

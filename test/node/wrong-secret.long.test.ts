@@ -11,7 +11,7 @@ beforeEach(async () => {
 
 afterEach(() => all.close())
 
-test('begins nothing, and refuses calls with the reason, until it has the right one', async () => {
+test('a member restarted with a wrong secret runs nothing and rejects calls until the secret is fixed', async () => {
   const [one, two, three] = await all.three()
   await one.node.schedule({ id: 'each-second', name: 'work', cron: '* * * * * *' })
   await all.stop(three)
@@ -20,7 +20,7 @@ test('begins nothing, and refuses calls with the reason, until it has the right 
   const call = other.node.schedule({ id: 'late', name: 'work', after: 0 }).catch(error => error)
   await eventually(async () => (await ownedOf(one)) + (await ownedOf(two)) === 256, 'the two act for all')
   expect(await call).toMatchObject({ code: 'NOT_OWNER', message: expect.stringContaining('secrets') })
-  // Longer than a node that is cut off waits before it goes on alone.
+  // Wait longer than a partitioned node does before it continues in isolation.
   await new Promise(resolve => setTimeout(resolve, 10_000))
   expect(await ownedOf(other)).toBe(0)
   expect(other.ran).toEqual([])
@@ -35,7 +35,7 @@ test('begins nothing, and refuses calls with the reason, until it has the right 
   await eventually(async () => (await ownedOf(right)) > 0, 'it acts again')
 })
 
-test('lets go of what it acts for when all others were started again with another secret', async () => {
+test('a member releases its ranges when all peers restart with a new secret', async () => {
   const [one, two, three] = await all.three()
   const secret = 'the new one, known to the two'
   await all.stop(one)

@@ -1,10 +1,10 @@
 /**
- * A Cassandra cluster of the test's own, of one member or more: their data in a temporary directory, on free ports of 127.0.0.1, 127.0.0.2, …, and gone with
- * the test. It needs Java 17, and the server's libraries in the folder that CASSANDRA_JARS names:
+ * A temporary Cassandra cluster with one or more members, on free ports of 127.0.0.1, 127.0.0.2 and so on. It needs
+ * Java 17 and the server libraries in the folder that CASSANDRA_JARS names:
  *
  *   mvn -f test/support/cassandra-pom.xml dependency:copy-dependencies -DoutputDirectory="$CASSANDRA_JARS"
  *
- * Without that variable its tests are left out; in CI it has to be there.
+ * Without that variable, the tests are skipped locally and fail in CI.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -19,14 +19,14 @@ import { freePort } from './free-port.ts'
 
 const jars = process.env.CASSANDRA_JARS
 
-/** False: its tests are left out. */
+/** Whether the Cassandra tests run. */
 export const hasCassandra = jars !== undefined || process.env.CI === 'true'
 
 interface Options {
   readonly members?: number
-  /** Of cassandra.yaml. */
+  /** Additional cassandra.yaml settings. */
   readonly settings?: Readonly<Record<string, unknown>>
-  /** Compiles more: slower to start, and faster under load. */
+  /** Enables more JIT compilation, which slows startup but is faster under load. */
   readonly isMeasured?: boolean
 }
 
@@ -34,7 +34,7 @@ const OPENED = ['java.io', 'java.lang', 'java.lang.reflect', 'java.nio', 'java.u
   .concat('java.util.concurrent.atomic', 'jdk.internal.misc', 'jdk.internal.ref', 'sun.nio.ch')
   .map(name => `--add-opens=java.base/${name}=ALL-UNNAMED`)
 
-/** None of them waits for other members that don't come. */
+/** JVM properties that stop a member from waiting for absent peers. */
 const PROPERTIES = {
   'cassandra-foreground': 'yes',
   'cassandra.skip_wait_for_gossip_to_settle': 0,
@@ -59,7 +59,7 @@ const LOGGING = `<configuration>
 
 export class CassandraServer {
   readonly port: number
-  /** What the members have logged as warnings and errors. */
+  /** The warnings and errors that the members have logged. */
   readonly warnings: string[] = []
   readonly #gossipPort: number
   readonly #options: Options
@@ -88,7 +88,7 @@ export class CassandraServer {
     return server
   }
 
-  /** Starts one member or all that don't run, or starts them again. Resolves once each that runs sees the others. */
+  /** Starts one member or all stopped members. Resolves once the running members see each other. */
   async up(member?: number): Promise<void> {
     const members = member === undefined ? this.#members : [member]
     await Promise.all(members.filter(each => !this.#processes.has(each)).map(each => this.#run(each)))
@@ -100,7 +100,7 @@ export class CassandraServer {
       }
   }
 
-  /** As a crash: kill -9, of one member or of all. */
+  /** Kills one member or all members with SIGKILL. */
   async crash(member?: number): Promise<void> {
     const ending = [...this.#processes].filter(([each]) => member === undefined || each === member)
     await Promise.all(
@@ -112,14 +112,14 @@ export class CassandraServer {
     )
   }
 
-  /** The URL of an empty keyspace of its own, of which each member has a copy. */
+  /** Creates a keyspace that is replicated to every member, and returns its URL. */
   async database(): Promise<string> {
     const keyspace = `test${++this.#keyspaces}`
     await this.#make(keyspace)
     return this.urlOf(keyspace)
   }
 
-  /** The URL of the same keyspace each time, emptied: quicker than a new one. */
+  /** Empties a reusable keyspace and returns its URL. This is faster than creating one. */
   async empty(keyspace = 'emptied'): Promise<string> {
     const tables = await this.cql(
       `select table_name from system_schema.tables where keyspace_name = '${keyspace}'`,
@@ -134,7 +134,7 @@ export class CassandraServer {
     return `cassandra://${user}${this.#members.map(each => `${hostOf(each)}:${this.port}`).join()}/${keyspace}`
   }
 
-  /** The rows of the last statement. */
+  /** Runs the statements and returns the rows of the last one. */
   async cql(...statements: readonly string[]): Promise<Array<Record<string, unknown>>> {
     const [member = 0] = this.#processes.keys()
     return this.#ask(member, statements)
@@ -177,9 +177,9 @@ export class CassandraServer {
     }
   }
 
-  /** False as well while its first role is not made yet. */
+  /** Whether the member sees all peers. Returns false until the default role exists. */
   async #seesAll(member: number): Promise<boolean> {
-    // Each member has a range of the roles alone, so all have to answer.
+    // Roles are not replicated, so this query needs a response from every member.
     const asked = ['select role from system_auth.roles', 'select tokens from system.peers_v2']
     const peers = await this.#ask(member, asked).catch(() => undefined)
     return peers?.filter(({ tokens }) => tokens !== null).length === this.#members.length - 1

@@ -1,6 +1,6 @@
 /**
- * Two ends of a WorkerChannel in one thread, as a MessagePort would join them: frames arrive in order, in a later
- * turn, in a buffer of their own; closing one end closes the other after what was sent before.
+ * Returns both ends of an in-thread WorkerChannel that behaves like a MessagePort. Frames are copied and arrive in
+ * order in a later turn. Closing one end closes the other after the pending frames.
  */
 
 import type { WorkerChannel, WorkerChannelEvents } from '../../src/ports/worker-channel.ts'
@@ -29,7 +29,7 @@ class ChannelEnd implements WorkerChannel {
   send(bytes: Uint8Array): void {
     if (this.#closed) return
     this.other.#receive(bytes.slice())
-    // `send` takes over the frame: a sender that still reads it has to notice.
+    // `send` takes ownership of the frame. Overwrite it to expose a sender that still reads it.
     bytes.fill(0xee)
   }
 

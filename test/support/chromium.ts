@@ -1,7 +1,4 @@
-/**
- * A headless Chromium that a test drives over its DevTools protocol: opens a file, asks it things, presses keys. Nothing
- * is installed for it; where there is none, `chromiumPath` is undefined.
- */
+/** Drives a headless Chromium through the DevTools protocol. `chromiumPath` is undefined if no browser is installed. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
@@ -33,7 +30,7 @@ export class Chromium {
   readonly #tabs: string[] = []
   #loaded: (() => void) | undefined
   #next = 1
-  /** Errors of the page, and requests that it made beyond its own file or its `origins`. */
+  /** Page errors, and requests to anything other than the page's own file or `origins`. */
   readonly complaints: string[] = []
   readonly origins: string[] = []
 
@@ -44,7 +41,7 @@ export class Chromium {
     const own = [`--user-data-dir=${folder}`, '--remote-debugging-port=0', `--window-size=${width},${height}`]
     const child = spawn(path, [...options, ...quiet, ...own, 'about:blank'], {
       stdio: ['ignore', 'ignore', 'pipe'],
-      // A group of its own: it has many processes, and all end with it.
+      // Use a process group so that all browser processes can be killed together.
       detached: true,
     })
     const address = await addressOf(child)
@@ -64,13 +61,13 @@ export class Chromium {
   }
 
   async show(url: string): Promise<void> {
-    // Of the browser itself: a session that another tab has opened ends with that.
+    // Use the browser session, because a session that is opened from a tab ends with that tab.
     this.#session = undefined
     const { targetId } = await this.ask('Target.createTarget', { url: 'about:blank' })
     const { sessionId } = await this.ask('Target.attachToTarget', { targetId, flatten: true })
     this.#session = sessionId as string
     this.#tabs.push(targetId as string)
-    // The one before may still give its token away.
+    // Keep the previous tab open, because it may still share its token with the new tab.
     if (this.#tabs.length > TABS_MAX) await this.ask('Target.closeTarget', { targetId: this.#tabs.shift() })
     for (const domain of ['Page', 'Runtime', 'Network', 'Log']) await this.ask(`${domain}.enable`)
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -80,7 +77,7 @@ export class Chromium {
     await this.until('document.documentElement.dataset.ready !== undefined')
   }
 
-  /** What an expression comes to, in the page. */
+  /** Evaluates an expression in the page. */
   async evaluate(expression: string): Promise<unknown> {
     const { result, exceptionDetails } = await this.ask('Runtime.evaluate', {
       expression,
@@ -91,7 +88,7 @@ export class Chromium {
     return (result as { readonly value?: unknown }).value
   }
 
-  /** Real time: the page draws once a frame. */
+  /** Waits in real time for the condition, which is checked on every animation frame. */
   async until(condition: string, seconds = 60): Promise<void> {
     await this.evaluate(`new Promise((resolve, reject) => {
       let left = ${seconds * 60}
@@ -124,12 +121,12 @@ export class Chromium {
     return reply.result ?? {}
   }
 
-  /** A PNG of all of the page, at this width, in the light or the dark. */
+  /** Returns a full-page PNG screenshot at the given width and colour scheme. */
   async picture(width: number, scheme: 'light' | 'dark' = 'light'): Promise<Buffer> {
     await this.resize(width, 900)
     const features = [{ name: 'prefers-color-scheme', value: scheme }]
     await this.ask('Emulation.setEmulatedMedia', { features })
-    // Two frames: one for sizes, one for what is drawn by them.
+    // Wait one frame for layout and one for the drawing that depends on it.
     await this.evaluate(
       'new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(done, 100))))',
     )
@@ -169,7 +166,7 @@ export class Chromium {
   }
 }
 
-/** Chromium says on its standard error where it listens. */
+/** Reads the DevTools address from Chromium's stderr. */
 function addressOf(child: ChildProcess): Promise<string> {
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   const limit = setTimeout(() => reject(new Error('Chromium did not start in time')), START_MS_MAX)

@@ -1,6 +1,6 @@
 /**
- * A client's relay in virtual time over the simulated network, with the shipped front on one side and stubs of nodes on
- * the other. The stubs share what was carried out, as the nodes of a mesh do: a request that is repeated changes nothing.
+ * A mesh client in virtual time, with the real API on one side and stub nodes on a simulated network on the other. Like
+ * real nodes, the stubs share the executed requests, so a repeated request has no effect.
  */
 
 import type { Worker as Thread } from 'node:worker_threads'
@@ -93,19 +93,19 @@ export class StubNode {
     else engine.answer(call, false, { name: 'CarillonError', code: 'INVALID', message: 'unknown method' })
   }
 
-  /** Its machine goes on and answers for it; with `powerCut` nothing answers. */
+  /** Kills the process. Its host still rejects connections, unless `powerCut` is set. */
   die(powerCut = false): void {
     this.isUp = false
     this.process.die(powerCut)
   }
 
-  /** Its connections stand, and it does nothing. */
+  /** Suspends or resumes the process. Its connections stay open. */
   stall(stalled: boolean): void {
     this.process.stop(stalled)
   }
 }
 
-/** All created, each request carried out once. */
+/** Returns a schedule callback that executes each request once and reports all tasks as created. */
 export function takeAll(bed: ClientBed): (session: StubSession, message: ScheduleMessage) => void {
   return ({ engine }, message) => {
     bed.carryOut(message)
@@ -118,7 +118,7 @@ export interface ClientBedOptions {
   readonly waitMs?: number
   /** Addresses to join; default: all stubs. */
   readonly join?: readonly string[]
-  /** Another than the stubs'. */
+  /** A secret that differs from the secret of the stubs. */
   readonly secret?: string
   readonly options?: Partial<ClientOptions>
 }
@@ -131,16 +131,16 @@ export class ClientBed {
   readonly nodes: StubNode[] = []
   readonly process = new SimulatedProcess(this.clock, this.trace)
   readonly host: SimulatedHost
-  /** What the stubs answer to `peers`; undefined: they don't know the question. */
+  /** The response of the stubs to `peers`. If undefined, the stubs do not support that query. */
   told: string[] | undefined = []
   onSchedule: (session: StubSession, message: ScheduleMessage) => void = takeAll(this)
   onCall: (session: StubSession, call: number, request: CallRequest) => void = () => undefined
-  /** Whether the mesh takes work. */
+  /** Responds to readiness queries. */
   onReady: (session: StubSession, call: number) => void = ({ engine }, call) =>
     engine.answer(call, true, { ready: true, missing: null, isShutOut: false })
-  /** By requestId: the task, as it was first asked for. */
+  /** The originally requested task for each request ID. */
   readonly carriedOut = new Map<string, string>()
-  /** How often each of the calls was answered to the user's thread, by its number. */
+  /** The number of responses that the application thread received for each call number. */
   readonly answers = new Map<number, number>()
   relay!: ClientProxy
   client!: Client
@@ -166,7 +166,7 @@ export class ClientBed {
     return node
   }
 
-  /** The stub that the client speaks to. */
+  /** The stub that the client is connected to. */
   get gateway(): StubNode {
     const node = this.nodes.find(({ host }) => host.name === this.relay.gateway)
     if (node === undefined) throw new Error('there is no gateway')
@@ -190,7 +190,7 @@ export class ClientBed {
       { ...DEFAULT_CLIENT_OPTIONS, ...options },
       join ?? this.nodes.map(({ address }) => address),
     )
-    // As a real network tells it, before it says that the dial failed.
+    // A real network reports the rejection before the failed dial.
     if (secret !== undefined) this.relay.refused('SECRET_DIFFERS', 'the secrets differ')
     await this.done(this.relay.start(waitMs), waitMs + 1000)
     const frames = { clock: this.clock, random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) } }
@@ -207,7 +207,7 @@ export class ClientBed {
       { worker: 'client', profile: 'balanced', concurrency: 10, handlers },
     ) as unknown as Client
     await this.advance(20)
-    // What it has asked by itself.
+    // Ignore the client's own startup calls.
     this.answers.clear()
   }
 
@@ -246,7 +246,7 @@ export class ClientBed {
   }
 }
 
-/** The calls that a frame for the user's thread answers. */
+/** Returns the numbers of the calls that a frame responds to. */
 function answeredCalls(bytes: Uint8Array): number[] {
   const calls: number[] = []
   const reader = new ByteReader(bytes)

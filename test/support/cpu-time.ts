@@ -1,4 +1,4 @@
-/** CPU time that a call takes, ms: on a busy machine the clock tells of the others. */
+/** Returns the CPU time of a call in ms. Wall-clock time would depend on other processes. */
 export function cpuMsOf(call: () => void): number {
   const before = process.cpuUsage()
   call()

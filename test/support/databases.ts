@@ -1,4 +1,4 @@
-/** The databases that `store` takes, as the soak and the benchmark start them: a new one is one entry. */
+/** The database servers that soak tests and benchmarks can start. Add an entry for each new backend. */
 
 import { CassandraServer } from './cassandra-server.ts'
 import { EtcdServer } from './etcd-server.ts'
@@ -7,9 +7,9 @@ import { PostgresServer } from './postgres-server.ts'
 import { RedisServer } from './redis-server.ts'
 
 export interface Member {
-  /** As kill -9. */
+  /** Kills the server, like SIGKILL. */
   crash(): Promise<void>
-  /** Starts it again; resolves when it serves. */
+  /** Restarts the server and resolves when it accepts requests. */
   up(): Promise<void>
 }
 
@@ -19,29 +19,32 @@ export interface Servers {
   stop(): Promise<void>
 }
 
-/** Its URLs name `:port` once, and a client stays with the address that it was given: a proxy may stand in between. */
+/** A single server. Its URLs contain `:port` once, and clients keep the given address, so tests can insert a proxy. */
 export interface Server extends Servers, Member {
   readonly port: number
 }
 
-/** Three servers, of which two are enough. */
+/** Three servers with a quorum of two. */
 export interface Cluster extends Servers {
   readonly members: readonly Member[]
-  /** The primary; where all are equal, any. Waits until there is one. */
+  /** Waits for the primary. Returns any member of a leaderless cluster. */
   leader(): Promise<Member>
 }
 
 export interface Database {
   readonly name: string
-  /** `measured`: it syncs each commit. `crashed`: a crash takes from it all that it may. */
+  /**
+   * Starts one server. With `measured`, it syncs every commit. With `crashed`, a crash loses as much unsynced data as
+   * possible.
+   */
   readonly one: (use: 'measured' | 'crashed') => Promise<Server>
   readonly three?: () => Promise<Cluster>
 }
 
-/** As docs/databases/etcd.md advises: each write stays in its history until then. */
+/** Enables compaction as docs/databases/etcd.md advises, because etcd retains every write until then. */
 const COMPACTED = { 'auto-compaction-retention': '1m' }
 
-/** By what `--store` takes. */
+/** The databases by their `--store` value. */
 export const DATABASES: Readonly<Record<string, Database>> = {
   postgres: {
     name: 'PostgreSQL',

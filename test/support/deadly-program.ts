@@ -1,4 +1,4 @@
-/** A node as a process, as node-program.ts is one, with a handler that ends it, and one that takes a while. */
+/** A node process like node-program.ts, with handlers that kill the process and a slow handler. */
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

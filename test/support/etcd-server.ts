@@ -1,6 +1,6 @@
 /**
- * An etcd of the test's own, of one member or three: its data in a temporary directory, on free ports of loopback, and gone with the test. It needs
- * Debian's `etcd-server`, or `etcd` on the PATH. Where that is missing its tests are left out; in CI it has to be there.
+ * A temporary etcd cluster with one or three members on free loopback ports. It needs `etcd` on the PATH (Debian's
+ * `etcd-server`). Otherwise the tests are skipped locally and fail in CI.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -14,13 +14,13 @@ import { freePort } from './free-port.ts'
 
 const isInstalled = (process.env.PATH ?? '').split(delimiter).some(folder => existsSync(join(folder, 'etcd')))
 
-/** False: its tests are left out. */
+/** Whether the etcd tests run. */
 export const hasEtcd = isInstalled || process.env.CI === 'true'
 
 export interface EtcdOptions {
   /** Default: 1. */
   readonly members?: 1 | 3
-  /** Further flags. With `cert-file` it has a port for TLS as well. */
+  /** Additional flags. `cert-file` also opens a TLS port. */
   readonly flags?: Readonly<Record<string, string | number>>
 }
 
@@ -39,7 +39,7 @@ export class EtcdMember {
     return this.#process !== undefined
   }
 
-  /** Starts it, or starts it again; resolves once most members are there. */
+  /** Starts or restarts the member. Resolves once the cluster has a quorum. */
   async up(): Promise<void> {
     const args = Object.entries(this.#flags).map(([name, value]) => `--${name}=${value}`)
     const child = spawn('etcd', args, { stdio: ['ignore', 'ignore', 'pipe'] })
@@ -55,7 +55,7 @@ export class EtcdMember {
     await promise
   }
 
-  /** As a crash: kill -9. */
+  /** Kills the member with SIGKILL. */
   async crash(): Promise<void> {
     const child = this.#process
     this.#process = undefined
@@ -70,7 +70,7 @@ export class EtcdMember {
     this.#process?.kill(signal)
   }
 
-  /** By etcd's JSON gateway, which the product does not use. `path`: 'kv/range'. */
+  /** Calls etcd's JSON gateway, which Carillon itself does not use. An example path is 'kv/range'. */
   async ask<T>(path: string, request: object = {}, token?: string): Promise<T> {
     const response = await fetch(`http://127.0.0.1:${this.port}/v3/${path}`, {
       method: 'POST',
@@ -84,7 +84,7 @@ export class EtcdMember {
 
 export class EtcdServer {
   readonly members: readonly EtcdMember[]
-  /** Of the first member, if it was given a certificate. */
+  /** The TLS port of the first member, if it has a certificate. */
   readonly tlsPort: number
   readonly #directory: string
   #databases = 0
@@ -130,12 +130,12 @@ export class EtcdServer {
     return this.first.port
   }
 
-  /** The URL of a prefix without keys. */
+  /** Returns the URL of an unused key prefix. */
   database(members = this.members): string {
     return `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}/test-${++this.#databases}`
   }
 
-  /** Waits until there is one. */
+  /** Waits until a leader is elected. */
   async leader(): Promise<EtcdMember> {
     type Status = { header: { member_id: string }; leader?: string }
     for (; ; await sleep(50))

@@ -1,6 +1,6 @@
 /**
- * The engine's end of a channel, for tests of the user's side: it notes what comes, in order, and says what it is told
- * to. It keeps nothing, and decides nothing.
+ * A fake engine for tests of the application thread. It records incoming messages in order and sends only what the test
+ * specifies.
  */
 
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
@@ -61,7 +61,9 @@ export class FakeEngine {
     return this.of('outcome').map(({ outcome }) => outcome)
   }
 
-  /** All created, or a status or an error for each. */
+  /**
+   * Responds to a schedule call. `results` is either the number of created tasks, or a status or error for each task.
+   */
   scheduled(call: number, results: number | ReadonlyArray<ScheduleStatus | WireError>): void {
     const out = this.#out
     out.u8(MESSAGE.scheduled)
@@ -90,7 +92,7 @@ export class FakeEngine {
     this.send()
   }
 
-  /** Runs in one message; a payload of undefined is none. */
+  /** Sends runs in one message. An undefined payload is omitted. */
   runs(
     runs: ReadonlyArray<
       Partial<Omit<RunMessage, 'payload'>> & { readonly handle: number; readonly payload?: unknown }

@@ -1,14 +1,14 @@
-/** Ports of this machine for servers of tests. */
+/** Allocates local ports for test servers. */
 
 import { createServer } from 'node:net'
 
-/** Each of vitest's processes has ports of its own: one that is returned may stay free for seconds. */
+/** Each vitest worker has its own port range, because a returned port may stay unbound for seconds. */
 const LANE = Number(process.env.VITEST_POOL_ID ?? 0) % 5
-/** Below those that systems give to outgoing connections: one of these may be taken again before it is listened at. */
+/** The range lies below the ephemeral ports, which an outgoing connection could take before the server binds. */
 const PORTS = { from: 12_000 + 4000 * LANE, to: 16_000 + 4000 * LANE }
-/** Slots of a data directory take the ports behind it. */
+/** The gap between returned ports. Data directory slots use the ports that follow. */
 const APART = 8
-/** Processes that ask at the same time begin far from each other. */
+/** The PID spreads concurrent processes across the range. */
 let nextPort = PORTS.from + ((process.pid * 101) % (PORTS.to - PORTS.from))
 
 /** A free port of 127.0.0.1 that this process has not returned lately. */

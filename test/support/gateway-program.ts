@@ -1,4 +1,7 @@
-/** A node without handlers, or a client with a slow one, of the package at `from`. The client writes what its handler does to `file`. */
+/**
+ * Runs a node without handlers, or a client with a slow handler, using the package at `from`. The client logs handler
+ * activity to `file`.
+ */
 
 import { appendFileSync, existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,6 +1,6 @@
 /**
- * A worker that is killed by its own hand, once within its transaction and once between COMMIT and the end of the run. Started again in the same
- * directory until it ends by itself. What it writes without the guard shows how often it would have had its effect.
+ * A worker that kills itself once inside its transaction, and once between COMMIT and the end of the run. The test
+ * restarts it until it exits normally. An unguarded write shows how often the effect would happen without the guard.
  */
 
 import pg from 'pg'
@@ -13,7 +13,7 @@ const pool = new pg.Pool({ connectionString })
 type Moment = 'before commit' | 'after commit'
 
 async function charge(run: Run<Moment>): Promise<void> {
-  // Not the attempt's number: a process can die before that is written down.
+  // Count invocations in the database, because the process can die before the attempt number is stored.
   await pool.query('insert into entered (run) values ($1)', [run.payload])
   const { rowCount } = await pool.query('select run from entered where run = $1', [run.payload])
   const die = (moment: Moment): void => {

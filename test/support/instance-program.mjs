@@ -1,8 +1,8 @@
 /**
- * One instance of an app that schedules ten tasks a second, and runs them (instances.ts): with Carillon, with a job queue at its default settings, or
- * with the driver alone. It is JavaScript, as stripping types would add to the memory that is measured.
+ * An application instance that schedules and runs ten tasks per second (instances.ts). It uses Carillon, a job queue
+ * with default settings, or only the driver. It is JavaScript because type stripping would add to the measured memory.
  *
- * Each second call names its task itself. What it is told, and what its handler does, is appended to a file: that outlives `kill -9`.
+ * Every second call specifies a task ID. Responses and handler activity are appended to a file, which survives SIGKILL.
  */
 
 import { appendFileSync } from 'node:fs'
@@ -61,7 +61,7 @@ const LIBRARIES = {
   none: async () => ({ close: async () => undefined }),
 }
 
-// The app has a use of its own for its database, and so the driver in its thread.
+// A real application also uses its database directly, so it loads the driver in its own thread.
 if (url.startsWith('redis')) {
   const client = await (await import('redis')).createClient({ url }).connect()
   await client.close()
@@ -91,7 +91,7 @@ function call() {
 }
 
 process.on('message', async order => {
-  // As an app that schedules what recurs before it takes requests.
+  // Imitate an application that schedules its recurring tasks before it serves requests.
   if (order === 'first') await Promise.all([call(), call()])
   else if (order === 'load') timer ??= setInterval(() => calls.size < pendingCallsMax && call(), CALL_MS)
   else if (order === 'rest') {
@@ -103,7 +103,7 @@ process.on('message', async order => {
 })
 process.once('SIGTERM', async () => {
   clearInterval(timer)
-  // Job queues close their pools under calls that are not awaited.
+  // Job queues close their pools even if calls are still pending.
   if (library !== 'carillon') await Promise.all(calls)
   else if (timer !== undefined) for (const _ of [1, 2]) void call()
   await Promise.all([scheduler.close(), ...calls])

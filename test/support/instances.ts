@@ -1,6 +1,7 @@
 /**
- * Instances of one app over one database, as real processes that take each other for those of other machines (instance-program.mjs): what a host does to
- * them, and what their users saw. Each reaches the database by a proxy of its own, which counts its connections.
+ * Runs application instances (instance-program.mjs) that share a database and appear to be on different machines. Tests
+ * can deploy or kill them and inspect what their callers saw. Each instance connects through its own proxy, which
+ * counts connections.
  */
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
@@ -13,13 +14,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { TcpProxy } from './tcp-proxy.ts'
 
 export interface App {
-  /** `none`: the driver alone. */
+  /** The scheduler to use. `none` loads only the database driver. */
   readonly library: 'carillon' | 'pg-boss' | 'graphile-worker' | 'none'
   readonly url: string
-  /** The file that is Carillon. Default: the source. */
+  /** Carillon's entry file. Defaults to the source. */
   readonly entry?: string | undefined
   readonly listen?: string | undefined
-  /** They see each other's processes end. Default: false. */
+  /** Whether the instances can detect each other's process exits. Defaults to false. */
   readonly isOneMachine?: boolean | undefined
   /** The load pauses while this many calls are pending, so that it cannot overwhelm a busy machine. Default: no limit. */
   readonly pendingCallsMax?: number
@@ -28,13 +29,13 @@ export interface App {
 export interface Note {
   readonly kind: 'taken' | 'refused' | 'began' | 'ended'
   readonly task: string
-  /** The instance. */
+  /** The name of the instance. */
   readonly by: string
   /** Epoch ms. */
   readonly at: number
-  /** Of calls: whether it named its task, how long it took, and why it was refused. */
+  /** Whether the call specified a task ID. Calls also record their duration in `ms` and a rejection reason in `why`. */
   readonly isNamed?: boolean
-  /** One of the first calls of its instance, which wait for its start. */
+  /** Whether this was one of the instance's first calls, which wait for startup. */
   readonly isFirst?: boolean
   readonly ms?: number
   readonly why?: string
@@ -45,7 +46,7 @@ const SOURCE = join(import.meta.dirname, '../../src/index.ts')
 const PROGRAM = join(import.meta.dirname, 'instance-program.mjs')
 const OTHER_MACHINE = `--require ${JSON.stringify(join(import.meta.dirname, 'other-machine.cjs'))}`
 
-/** Builds the package, and returns its entry: the source takes more memory, and longer to start. */
+/** Builds the package and returns its entry file. Running from source needs more memory and starts more slowly. */
 export function builtPackage(): string {
   const root = join(import.meta.dirname, '../..')
   execFileSync(process.execPath, [join(root, 'scripts/build.ts')], { stdio: 'inherit' })
@@ -75,7 +76,10 @@ export class Instance {
     return this.#child.exitCode === null && this.#child.signalCode === null
   }
 
-  /** `first`: two calls, awaited; `load`: ten a second from now on; `rest`: no more. Without an order it waits for the start. */
+  /**
+   * Sends a command: `first` awaits two calls, `load` starts ten calls per second, and `rest` stops them. Without a
+   * command, waits for startup.
+   */
   async ask(order?: 'first' | 'load' | 'rest'): Promise<{ readonly rssBytes: number }> {
     if (order !== undefined) this.#child.send(order, () => undefined)
     const ended = this.#exited.then(() => Promise.reject(new Error(`instance ${this.name} has ended`)))
@@ -108,9 +112,9 @@ export class Instances {
   readonly #file = join(this.#directory, 'notes')
   #port: number
   #count = 0
-  /** Those that have ended, too. */
+  /** All instances, including those that have exited. */
   readonly all: Instance[] = []
-  /** What they wrote to stderr. */
+  /** The stderr lines of all instances. */
   readonly lines: string[] = []
 
   constructor(app: App) {
@@ -123,7 +127,7 @@ export class Instances {
     return this.all.filter(({ isAlive }) => isAlive)
   }
 
-  /** The most that one instance had at a time. */
+  /** The peak number of database connections of any instance. */
   get connectionsMax(): number {
     return Math.max(...this.all.map(({ proxy }) => proxy.connectionsMax))
   }
@@ -133,7 +137,7 @@ export class Instances {
     return lines.map(line => JSON.parse(line) as Note)
   }
 
-  /** Resolves once its first calls are answered. */
+  /** Starts an instance and waits for its first calls to complete. */
   async start(changes: Partial<App> = {}): Promise<Instance> {
     const {
       library,
@@ -172,7 +176,7 @@ export class Instances {
   }
 
   async startThree(): Promise<void> {
-    // Job queues make their tables one at a time.
+    // Start one instance first, because the job queues cannot create their tables concurrently.
     await this.start()
     await Promise.all([this.start(), this.start()])
   }
@@ -181,7 +185,10 @@ export class Instances {
     await Promise.all(this.living.map(each => each.ask(order)))
   }
 
-  /** Replaces one after the other under load. `overlapping`: the new one takes requests before the old one is told to end. */
+  /**
+   * Performs a rolling deploy under load. With `overlapping`, each new instance serves requests before the old one is
+   * stopped.
+   */
   async deploy(how: 'in place' | 'overlapping', changes: Partial<App> = {}, pauseMs = 1000): Promise<void> {
     for (const old of this.living) {
       if (how === 'in place') await old.end('SIGTERM')
@@ -191,13 +198,13 @@ export class Instances {
     }
   }
 
-  /** The name of the database leads to another server from now on. */
+  /** Routes new database connections to another server. */
   moveTo(port: number): void {
     this.#port = port
     for (const { proxy } of this.all) proxy.target = port
   }
 
-  /** Ends the load, and waits until all that was acknowledged has run. Returns what has not. */
+  /** Stops the load and waits for all acknowledged tasks to run. Returns the tasks that did not. */
   async lost(waitMs = 60_000): Promise<string[]> {
     await this.ask('rest')
     for (const until = performance.now() + waitMs; ; await sleep(100)) {
@@ -208,7 +215,7 @@ export class Instances {
     }
   }
 
-  /** The first attempts of tasks that began again. */
+  /** The first attempts of tasks that started more than once. */
   get twice(): Note[] {
     const byTask = Map.groupBy(
       this.notes.filter(({ kind }) => kind === 'began'),

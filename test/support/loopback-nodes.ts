@@ -1,4 +1,4 @@
-/** Nodes over real connections on this machine's loopback, each with a data directory of its own, until close(). */
+/** Starts nodes with real loopback connections and temporary data directories. */
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -22,7 +22,7 @@ export interface Wanted {
   readonly name: string
   readonly address?: string
   readonly to?: readonly string[]
-  /** Undefined: none is given. */
+  /** An explicit undefined starts the node without a secret. */
   readonly secret?: string | undefined
   readonly expect?: number
 }
@@ -39,7 +39,7 @@ export class LoopbackNodes {
     this.directory = directory
   }
 
-  /** It is closed at the end. */
+  /** Registers a node or client to be closed with this fixture. */
   add<T extends { close(options: { readonly graceMs: number }): Promise<void> }>(opened: T): T {
     this.#open.add(opened)
     return opened
@@ -76,7 +76,7 @@ export class LoopbackNodes {
     this.#open.delete(node)
   }
 
-  /** A mesh of three, each of which owns a part of it. */
+  /** Starts a three-node mesh in which every node owns some ranges. */
   async three(): Promise<readonly [Made, Made, Made]> {
     const first = await this.start({ name: 'a', expect: 3 })
     const to = [first.address]
@@ -100,7 +100,7 @@ export class LoopbackNodes {
   }
 }
 
-/** Waits for what other processes and threads do: there is no virtual clock between them. */
+/** Polls in real time, because other processes and threads do not share a virtual clock. */
 export async function eventually(
   holds: () => Promise<boolean> | boolean,
   what: string,

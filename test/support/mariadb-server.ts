@@ -1,6 +1,6 @@
 /**
- * A MariaDB server of the test's own: its data in a temporary directory, on a free port of loopback, and gone with the test.
- * It needs Debian's `mariadb-server`. Where that is missing its tests are left out; in CI it has to be there.
+ * A temporary MariaDB server on a free loopback port. It needs Debian's `mariadb-server`. Otherwise the tests are
+ * skipped locally and fail in CI.
  */
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
@@ -16,7 +16,7 @@ const isInstalled = ['/usr/sbin', '/usr/bin', ...(process.env.PATH ?? '').split(
   existsSync(join(folder, INSTALL)),
 )
 
-/** False: its tests are left out. */
+/** Whether the MariaDB tests run. */
 export const hasMariaDb = isInstalled || process.env.CI === 'true'
 
 export class MariaDbServer {
@@ -46,14 +46,14 @@ export class MariaDbServer {
     return server
   }
 
-  /** The user `root` has no password; an empty database `test` is there. */
+  /** The URL of the initially empty database `test`, as `root` without a password. */
   get url(): string {
     return `mysql://root@127.0.0.1:${this.port}/test`
   }
 
   get #options(): string[] {
     const options = ['--no-defaults', `--datadir=${join(this.#directory, 'data')}`]
-    // It refuses to run as root.
+    // MariaDB does not run as root.
     return process.getuid?.() === 0 ? [...options, '--user=mysql'] : options
   }
 

@@ -1,4 +1,4 @@
-/** Memberships alone, each on a simulated host with a disk that outlives its processes. */
+/** Runs only the membership protocol, on simulated hosts whose disks survive restarts. */
 
 import type { SimulatedHost } from '../../sim/network/host.ts'
 import { SimulatedSwitch, type SwitchOptions } from '../../sim/network/switch.ts'
@@ -27,7 +27,7 @@ export class MemberOfTest {
   membership: Membership | undefined
   store: StoreId = '' as StoreId
   boot = 0
-  /** The journal's synced sequence; part of what a disk image has. */
+  /** The last synced journal sequence number. Disk images include it. */
   journal = 0
   views: MemberView[] = []
   suspected: StoreId[] = []
@@ -53,7 +53,7 @@ export class MemberOfTest {
     return this.membership
   }
 
-  /** What this member thinks of another's present store. */
+  /** Returns the state of the other member in this member's view. */
   sees(other: MemberOfTest): MemberState | undefined {
     return this.it.view.stores.find(store => store.store === other.store)?.state
   }
@@ -100,7 +100,7 @@ export class MemberOfTest {
     life().catch((error: unknown) => this.failures.push(error))
   }
 
-  /** The process dies; with `powerCut` its machine does, too. */
+  /** Kills the process, and also its machine if `powerCut` is set. */
   crash(powerCut = false): void {
     this.process?.die(powerCut)
     this.disk.crash({ powerCut })
@@ -124,7 +124,7 @@ export class MemberOfTest {
     this.journal = 0
   }
 
-  /** A copy of the disk, and back. The process must not run. */
+  /** Returns a disk image that can be restored later. The process must be stopped. */
   image(): { readonly ops: StoreOp[]; readonly journal: number } {
     const snapshot = this.disk.snapshot()
     const ops = snapshot
@@ -163,7 +163,7 @@ export class MeshOfTest {
     return member
   }
 
-  /** One that founds and the others that join it, all started. */
+  /** Starts one member that bootstraps the mesh and others that join it. */
   async mesh(count: number, options: Partial<MembershipOptions> = {}): Promise<MemberOfTest[]> {
     const first = this.add(options)
     first.start()
@@ -176,7 +176,7 @@ export class MeshOfTest {
     return this.members.filter(member => member.isUp)
   }
 
-  /** All that are up have one view, in which exactly they are live. */
+  /** Whether all running members share a view in which exactly those members are live. */
   agreed(): boolean {
     const up = this.up
     const id = up[0]?.membership?.viewId
@@ -187,7 +187,7 @@ export class MeshOfTest {
     })
   }
 
-  /** How long it took, ms; throws when it took longer. */
+  /** Advances time until the condition holds, and returns the elapsed ms. Throws after `limitMs`. */
   async until(condition: () => boolean, limitMs: number): Promise<number> {
     const start = this.clock.monotonic()
     let nextAt = start
@@ -206,7 +206,7 @@ export class MeshOfTest {
     this.check()
   }
 
-  /** Time passes until the promise settles. */
+  /** Advances time until the promise settles. */
   async carryOut<T>(promise: Promise<T>): Promise<T> {
     let settled = false
     promise.then(

@@ -1,4 +1,4 @@
-/** Members of tests, by number. */
+/** Builds member IDs and records from small numbers. */
 
 import type { MemberRecord, StoreId } from '../../src/protocols/membership/view.ts'
 

@@ -1,4 +1,6 @@
-/** A database without scripts in memory (src/adapters/stores/databases/records/driver.ts), whose calls a test can lose and delay. */
+/**
+ * An in-memory record driver (src/adapters/stores/databases/records/driver.ts) whose calls a test can drop or delay.
+ */
 
 import assert from 'node:assert'
 import type {
@@ -13,7 +15,10 @@ import { bytesOf } from '../../src/adapters/stores/databases/records/parts.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { fromLatin1, toLatin1 } from '../../src/lib/bytes.ts'
 
-/** Decides when a call is carried out, if ever, and what its caller hears. `call`: 'swap head', 'get data', … */
+/**
+ * Intercepts a call such as 'swap head' or 'get data'. Decides whether and when it executes, and what the caller
+ * receives.
+ */
 export type Line = <T>(call: string, carryOut: () => T) => Promise<T>
 
 interface State {
@@ -45,7 +50,7 @@ export class MemoryDatabase {
     this.#state = structuredClone(this.#saved ?? this.#state)
   }
 
-  /** By keys in Latin-1. */
+  /** Returns the entries of an area, with keys decoded as Latin-1. */
   area(slot: number, area: string): Map<string, Uint8Array> {
     const { areas } = this.#state
     const entries = areas.get(`${slot} ${area}`) ?? new Map()

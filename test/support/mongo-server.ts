@@ -1,6 +1,6 @@
 /**
- * A MongoDB replica set of the test's own, of one member or three: its data in a temporary directory, on free ports of loopback, and gone with the
- * test. It needs `mongod` on the PATH. Where that is missing its tests are left out; in CI it has to be there.
+ * A temporary MongoDB replica set with one or three members on free loopback ports. It needs `mongod` on the PATH.
+ * Otherwise the tests are skipped locally and fail in CI.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -17,7 +17,7 @@ const isInstalled = (process.env.PATH ?? '')
   .split(delimiter)
   .some(folder => existsSync(join(folder, 'mongod')))
 
-/** False: its tests are left out. */
+/** Whether the MongoDB tests run. */
 export const hasMongo = isInstalled || process.env.CI === 'true'
 
 const SET = 'tests'
@@ -26,9 +26,9 @@ const WAIT_MS = 120_000
 interface MongoOptions {
   /** Default: 1. */
   readonly members?: 1 | 3
-  /** Of no replica set. */
+  /** Starts a standalone server instead of a replica set. */
   readonly standsAlone?: boolean
-  /** It lets nobody in but the first user, who is made with `command`. */
+  /** Requires authentication. Create the first user with `command`. */
   readonly hasUsers?: boolean
 }
 
@@ -75,18 +75,18 @@ export class MongoServer {
     return this.urlOf('carillon')
   }
 
-  /** A client of a set of one stays with the address that it is given: a proxy may stand in between. */
+  /** With one member, the URL requests a direct connection, so tests can insert a proxy. */
   urlOf(database: string): string {
     const hosts = this.ports.map(port => `127.0.0.1:${port}`).join()
     return `mongodb://${hosts}/${database}?${this.ports.length === 1 ? 'directConnection=true' : `replicaSet=${SET}`}`
   }
 
-  /** The URL of an empty database of its own. */
+  /** Returns the URL of a new, empty database. */
   database(): string {
     return this.urlOf(`test${++this.#databases}`)
   }
 
-  /** Starts a member, or starts it again. */
+  /** Starts or restarts a member. */
   async up(member = 0): Promise<void> {
     const { standsAlone = false, hasUsers = false } = this.#options
     const path = join(this.#directory, String(member))
@@ -122,7 +122,7 @@ export class MongoServer {
     if (this.#isInitiated && this.ports.length === 1) await this.primary()
   }
 
-  /** As a crash: kill -9. */
+  /** Kills a member with SIGKILL. */
   async crash(member = 0): Promise<void> {
     const child = this.#processes.get(member)
     this.#processes.delete(member)
@@ -132,7 +132,7 @@ export class MongoServer {
     await exited
   }
 
-  /** Which member it is, once there is one. */
+  /** Waits for a primary and returns its index. */
   async primary(): Promise<number> {
     for (const until = performance.now() + WAIT_MS; performance.now() < until; await sleep(100))
       for (const member of this.#processes.keys()) {
@@ -150,7 +150,7 @@ export class MongoServer {
     throw new Error('a member of MongoDB has not ended its first sync')
   }
 
-  /** `user`: 'name:password@'. */
+  /** Runs a database command. `user` has the form 'name:password@'. */
   async command(command: Document, { member = 0, database = 'admin', user = '' } = {}): Promise<Document> {
     const { MongoClient } = await import('mongodb')
     const client = new MongoClient(`mongodb://${user}127.0.0.1:${this.ports[member]}/?directConnection=true`)

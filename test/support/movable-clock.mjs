@@ -1,7 +1,6 @@
 /**
- * The clocks of a process and its threads as the file in CLOCK_FILE says, also while they run: a preloaded module (`node --import`).
- * `aheadMs`: the wall clock shows so much more than the machine's. `sleptMs`: the machine was suspended for so long, which the running clock
- * leaves out.
+ * A module for `node --import` that adjusts the clocks of a running process and its threads according to CLOCK_FILE.
+ * `aheadMs` is added to the wall clock. `sleptMs` is time spent suspended, which the monotonic clock omits.
  */
 
 import { readFileSync } from 'node:fs'

@@ -1,10 +1,10 @@
 /**
- * Machines in miniature: processes that each have a network of their own, joined by a switch whose ports can be cut one way
- * and made lossy. All of it is in namespaces of one process (user, net and pid; so nobody needs to be root), and the kernel
- * takes everything down with that process, however it ends: nothing has a name that others see, and nothing is left behind.
+ * Virtual machines on a LAN: each process has its own network namespace, and a bridge between them can drop frames in
+ * either direction. Everything lives in the user, net and PID namespaces of one process. Root is therefore not
+ * required, and the kernel cleans up however that process ends.
  *
- * What is cut is cut at the switch (nftables, family bridge): the machines notice nothing but silence. Linux only: needs
- * unshare (util-linux), ip (iproute2) and nft (nftables).
+ * The bridge drops frames silently with nftables. Requires Linux with unshare (util-linux), ip (iproute2) and nft
+ * (nftables).
  */
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
@@ -15,7 +15,7 @@ import { join } from 'node:path'
 
 export type Family = 'IPv4' | 'IPv6'
 
-/** What happens to frames from one machine to another: this share is lost. */
+/** The percentage of frames to drop from one machine to another. */
 export interface Loss {
   readonly from: number
   readonly to: number
@@ -26,13 +26,13 @@ const INSIDE = 'CARILLON_TEST_NAMESPACES'
 const TOOLS = ['unshare', 'ip', 'nft'] as const
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 const PORT = 7400
-/** Waits for its place on the switch, and then becomes the program. */
+/** A shell script that waits to be attached to the switch and then executes the program. */
 const WAITING =
   'echo apart; read -r address; ip link set lo up && ip address add $address dev eth0 && ip link set eth0 up && exec "$@"'
 
 /**
- * Runs this very program once more, in namespaces of its own, and with a folder that is removed afterwards. Resolves with
- * its exit code. Throws if the machine can't.
+ * Reruns the current program in new namespaces with a temporary folder, and resolves with its exit code. Throws if the
+ * machine does not support this.
  */
 export async function againInNamespaces(args: readonly string[]): Promise<number> {
   for (const tool of TOOLS)
@@ -41,7 +41,7 @@ export async function againInNamespaces(args: readonly string[]): Promise<number
   const flags = [...userNamespace(), '--net', '--pid', '--fork', '--kill-child']
   const scratch = mkdtempSync(join(tmpdir(), 'carillon-namespaces-'))
   const child = spawn('unshare', [...flags, '--', process.execPath, process.argv[1] as string, ...args], {
-    // It lives no longer than its standard input: so this process may be killed, too.
+    // The child exits when its stdin closes, so it cannot outlive this process.
     stdio: ['pipe', 'inherit', 'inherit'],
     env: { ...process.env, [INSIDE]: scratch },
   })
@@ -56,14 +56,14 @@ export async function againInNamespaces(args: readonly string[]): Promise<number
   }
 }
 
-/** The folder for what is made here; undefined: this process is not in namespaces of its own. */
+/** Returns the temporary folder, or undefined if this process is not inside the test namespaces. */
 export function ownNamespaces(): string | undefined {
   const scratch = process.env[INSIDE]
   if (scratch !== undefined) process.stdin.once('end', () => process.exit(130)).resume()
   return scratch
 }
 
-/** Root needs no user namespace, where those are forbidden. */
+/** Returns the unshare flags for a user namespace. Root can do without one if they are disabled. */
 function userNamespace(): string[] {
   const flags = ['--user', '--map-root-user']
   const tried = spawnSync('unshare', [...flags, '--net', 'true'], { encoding: 'utf8' })
@@ -72,7 +72,7 @@ function userNamespace(): string[] {
   throw new Error(`this needs root, or a kernel that lets users have namespaces: ${tried.stderr.trim()}`)
 }
 
-/** The switch, and its machines by number. */
+/** A bridge that connects numbered machines. */
 export class Switch {
   readonly #family: Family
   readonly #placed = new Set<number>()
@@ -84,14 +84,14 @@ export class Switch {
     this.lose([])
   }
 
-  /** Where the machine of this number listens. */
+  /** Returns the listen address of a machine. */
   address(machine: number): string {
     return this.#family === 'IPv4' ? `${this.#ip(machine)}:${PORT}` : `[${this.#ip(machine)}]:${PORT}`
   }
 
   /**
-   * Starts a Node program on a machine of its own; one that was there before has ended. Its standard output is for it to use,
-   * and there is an IPC channel. `placed`: it is on the switch.
+   * Starts a Node.js program with an IPC channel on a machine, whose previous program must have exited. The program can
+   * use stdout. `placed` resolves once the machine is attached to the switch.
    */
   start(
     machine: number,
@@ -106,17 +106,17 @@ export class Switch {
   async #place(machine: number, child: ChildProcess): Promise<void> {
     await once(child.stdout as NodeJS.ReadableStream, 'data')
     const port = `port${machine}`
-    // The kernel takes the network of a process down some time after its end.
+    // The kernel removes a network namespace only some time after its process exits.
     if (this.#placed.has(machine)) spawnSync('ip', ['link', 'delete', port])
     this.#placed.add(machine)
     ip('link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', `${child.pid}`)
     ip('link', 'set', port, 'master', 'switch', 'up')
-    // No other machine on the switch could have the address: IPv6 need not look for a second or two.
+    // Addresses are unique, so skip IPv6 duplicate address detection, which takes up to 2 s.
     const address = this.#family === 'IPv4' ? `${this.#ip(machine)}/24` : `${this.#ip(machine)}/64 nodad`
     child.stdin?.write(`${address}\n`)
   }
 
-  /** From now on, in place of what was; returns how many frames were lost by that. */
+  /** Replaces the loss rules. Returns the number of frames that the previous rules dropped. */
   lose(losses: readonly Loss[]): number {
     const lost = this.#lost()
     const rules = losses.map(({ from, to, percent }) => {
@@ -129,7 +129,7 @@ export class Switch {
 ${rules.join('')}  }
 }
 `
-    // Deleting needs one that is there: all three are one transaction.
+    // Declare the table first so that the delete cannot fail. All three statements form one transaction.
     run('nft', ['-f', '-'], `table bridge losses\ndelete table bridge losses\n${table}`)
     return lost
   }

@@ -1,6 +1,8 @@
 /**
- * A network and all that it told, in words. It checks by itself what holds at any time: nothing is told inside a call
- * or after the end of stop(), connections come and go in turn, and frames come only while there is one.
+ * Wraps a network, logs its events and checks these invariants:
+ * - No event fires synchronously inside a call, or after stop() has finished.
+ * - Connect and disconnect events alternate.
+ * - Frames arrive only from connected peers.
  */
 
 import { expect } from 'vitest'
@@ -14,10 +16,10 @@ export interface ReceivedFrame {
 
 export class NetworkLog {
   readonly network: Network
-  /** Of connections and dials. */
+  /** The connection and dial events. */
   readonly told: string[] = []
   readonly frames: ReceivedFrame[] = []
-  /** Called in the event, for what a test does there. */
+  /** Hooks that run synchronously inside the event. */
   onConnected: (peer: string) => void = () => {}
   onFrame: (received: ReceivedFrame) => void = () => {}
   readonly #connected = new Set<string>()

@@ -1,4 +1,4 @@
-/** Nodes of createNode as processes of their own, that can be killed, and what they say of themselves. */
+/** Runs nodes as child processes that tests can kill, and collects their status reports. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -11,21 +11,21 @@ export interface Report {
   readonly address?: string | undefined
   readonly store?: string
   readonly url?: string | undefined
-  /** Of the mesh that it belongs to. */
+  /** The mesh ID. */
   readonly mesh?: string | undefined
-  /** Stores that it holds for live. */
+  /** The number of members that the node sees as live. */
   readonly live?: number | undefined
   readonly liveStores?: readonly string[] | undefined
   readonly refused?: readonly string[]
-  /** Tasks that have not ended. */
+  /** The number of unfinished tasks. */
   readonly open?: number
-  /** Why there is no node. */
+  /** The reason why the node failed to start or stopped. */
   readonly error?: { readonly code: string; readonly message: string }
 }
 
 export class NodeProcess {
   readonly child: ChildProcess
-  /** What it said last. */
+  /** The latest status report. */
   said: Report = {}
 
   constructor(options: object, program = NODE_PROGRAM) {

@@ -1,4 +1,4 @@
-/** A node as a process: takes its options as JSON, and tells five times a second how it is (node-process.ts). */
+/** A node process that takes its options as JSON and prints its status five times per second (see node-process.ts). */
 
 import { createNode } from '../../src/index.ts'
 import type { Report } from './node-process.ts'

@@ -1,4 +1,4 @@
-/** A handler that does what its payload says, wherever it runs. */
+/** A handler for any worker type. The payload selects its behaviour. */
 
 import { spawn } from 'node:child_process'
 import { isMainThread, threadId } from 'node:worker_threads'
@@ -42,7 +42,7 @@ export default async function obedient(run: Run<Order>): Promise<unknown> {
     leaked.push(new Array(1_000_000).fill(0.5))
     return place
   }
-  // How it ends is all that anybody can read then.
+  // These actions kill the worker, so log the action first.
   if (what === 'throw-later' || what === 'exit' || what === 'fill') run.log(what)
   if (what === 'throw') throw new RangeError(String(value))
   if (what === 'throw-later') setTimeout(() => Promise.reject(new TypeError('nobody caught this')), 1)
@@ -71,6 +71,6 @@ export default async function obedient(run: Run<Order>): Promise<unknown> {
     await new Promise(resolve => run.signal.addEventListener('abort', resolve))
     return (run.signal.reason as { code?: string }).code
   }
-  // What is awaited here never comes, and the signal is not looked at; the timer keeps the thread.
+  // Hang forever and ignore the abort signal. The timer keeps the thread alive.
   return new Promise(() => void setInterval(() => undefined, 1000))
 }

@@ -1,4 +1,7 @@
-/** For `node --require`: to other nodes this process is one of another machine, whose end they can't see (src/adapters/system/process-identity.ts). */
+/**
+ * A module for `node --require` that makes this process appear to run on another machine, so peers cannot detect its
+ * exit (src/adapters/system/process-identity.ts).
+ */
 
 const fs = require('node:fs')
 const { syncBuiltinESMExports } = require('node:module')

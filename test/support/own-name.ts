@@ -1,4 +1,4 @@
-/** For `node --import`: `carillon` and `carillon/testing` are the sources here, as they are in a user's project after an install. */
+/** A hook for `node --import` that resolves `carillon` and `carillon/testing` to the sources in this repository. */
 
 import { registerHooks } from 'node:module'
 

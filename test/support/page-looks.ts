@@ -1,4 +1,4 @@
-/** What tests do on the page of the nodes as its users do, and what they look for. */
+/** User actions and assertions for dashboard tests. */
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -28,12 +28,12 @@ export async function click(page: Chromium, within: string, words: string): Prom
 
 export async function holds(page: Chromium, condition: string): Promise<void> {
   await page.evaluate(`globalThis.text = place => document.querySelector(place)?.textContent ?? ''`)
-  // A run may wait a minute for its next attempt after a crash: those that a process had begin one after the other.
+  // After a crash, a retry can take a minute, because the lost runs restart one at a time.
   await page.until(condition, 100)
   looks++
 }
 
-/** Axe, the checker of accessibility, finds nothing, in both colour schemes and on a small screen. */
+/** Asserts that axe finds no accessibility violations in a wide light layout and a narrow dark layout. */
 export async function fair(page: Chromium, what: string): Promise<void> {
   for (const [width, scheme] of [
     [1440, 'light'],
@@ -49,7 +49,7 @@ export async function fair(page: Chromium, what: string): Promise<void> {
   await page.resize(1440, 900)
 }
 
-/** As if somebody had written it into the field. */
+/** Fills in a field as if a user had typed the text. */
 export async function write(page: Chromium, field: string, text: string): Promise<void> {
   await page.until(`document.querySelector(${JSON.stringify(field)}) !== null`)
   await page.evaluate(`{

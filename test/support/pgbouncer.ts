@@ -1,4 +1,7 @@
-/** PgBouncer in transaction mode before a server of the test's own: each statement may get another connection of few. */
+/**
+ * Runs PgBouncer in transaction mode in front of a test server, so each statement may use a different pooled
+ * connection.
+ */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +16,7 @@ const command = [...(process.env.PATH ?? '').split(delimiter), '/usr/sbin']
   .map(folder => join(folder, 'pgbouncer'))
   .find(path => existsSync(path))
 
-/** False: its tests are left out. */
+/** Whether the PgBouncer tests run. */
 export const hasPgBouncer = command !== undefined || process.env.CI === 'true'
 
 export interface PgBouncer {
@@ -24,7 +27,7 @@ export interface PgBouncer {
 export async function startPgBouncer(serverPort: number): Promise<PgBouncer> {
   if (command === undefined) throw new Error('PgBouncer is not installed: apt-get install pgbouncer')
   const directory = mkdtempSync(join(tmpdir(), 'carillon-pgbouncer-'))
-  // It reads its files as another user.
+  // PgBouncer reads its files as another user.
   chmodSync(directory, 0o755)
   const port = await freePort()
   const users = join(directory, 'users')

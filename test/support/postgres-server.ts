@@ -1,7 +1,6 @@
 /**
- * A PostgreSQL server of the test's own: its data in a temporary directory, on a free port of loopback, and gone with the test.
- * It needs Debian's `postgresql`, or `initdb` and `postgres` on the PATH. Where they are missing its tests are left out; in CI
- * they have to be there.
+ * A temporary PostgreSQL server on a free loopback port. It needs Debian's `postgresql`, or `initdb` and `postgres` on
+ * the PATH. Otherwise the tests are skipped locally and fail in CI.
  */
 
 import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process'
@@ -16,7 +15,7 @@ import { freePort } from './free-port.ts'
 
 const DEBIAN = '/usr/lib/postgresql'
 
-/** Where `initdb` is; undefined: not installed. */
+/** Returns the folder that contains `initdb`, or undefined if PostgreSQL is not installed. */
 function binaries(): string | undefined {
   const versions = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => Number(b) - Number(a)) : []
   const folders = [
@@ -26,13 +25,16 @@ function binaries(): string | undefined {
   return folders.find(folder => existsSync(join(folder, 'initdb')))
 }
 
-/** False: its tests are left out. */
+/** Whether the PostgreSQL tests run. */
 export const hasPostgres = binaries() !== undefined || process.env.CI === 'true'
 
 export interface ServerOptions {
-  /** Only a power cut needs it: what a killed server wrote the system still has. Default: false. */
+  /**
+   * Defaults to false, because the operating system keeps the writes of a killed server. Only a power failure loses
+   * them.
+   */
   readonly fsync?: boolean
-  /** What nobody wants to have synced is in its memory for seconds, and gone with a crash. Default: false. */
+  /** Keeps asynchronous commits in memory for seconds, so that a crash loses them. Defaults to false. */
   readonly syncsLate?: boolean
   /** Further settings of the server. */
   readonly settings?: Readonly<Record<string, string | number>>
@@ -74,7 +76,7 @@ export class PostgresServer {
     const server = new PostgresServer(bin, directory, await freePort(), options)
     const { uid, gid } = server.#user
     if (uid !== undefined) chownSync(directory, uid, gid)
-    // Not at once: the way to the other server may lead through this process.
+    // Run asynchronously, because the connection to the primary may pass through a proxy in this process.
     await promisify(execFile)(join(bin, by), ['--pgdata', join(directory, 'data'), '--no-sync', ...args], {
       ...server.#user,
       cwd: directory,
@@ -83,7 +85,7 @@ export class PostgresServer {
     return server
   }
 
-  /** Starts it, or starts it again. */
+  /** Starts or restarts the server. */
   async up(): Promise<void> {
     const { port } = this
     const settings = {
@@ -120,7 +122,7 @@ export class PostgresServer {
     await promise
   }
 
-  /** As a crash: nobody is waited for, and the next start recovers from the log. */
+  /** Stops the server immediately. The next start recovers from the write-ahead log. */
   async crash(): Promise<void> {
     await this.#end('SIGQUIT')
   }
@@ -129,11 +131,11 @@ export class PostgresServer {
     this.sql('select pg_promote()')
   }
 
-  /** How many statements the server is sent while `meanwhile` lasts. */
+  /** Counts the statements that the server receives while `meanwhile` runs. */
   async statementsDuring(meanwhile: () => Promise<unknown>): Promise<number> {
     const log = async (what: string): Promise<number> => {
       const texts = [`alter system set log_statement = '${what}'`, 'select pg_reload_conf()']
-      // Not at once: the server stands still while nobody reads its log.
+      // Run asynchronously, because the server blocks unless this process reads its log.
       await promisify(execFile)(join(this.#bin, 'psql'), [
         '--no-psqlrc',
         ...texts.flatMap(text => ['--command', text]),
@@ -149,14 +151,14 @@ export class PostgresServer {
     return count
   }
 
-  /** An empty database; its URL. */
+  /** Creates an empty database and returns its URL. */
   database(): string {
     const name = `test_${++this.#databases}`
     this.sql(`create database ${name}`)
     return this.url(name)
   }
 
-  /** A dump of the database, restored as another one; its URL. */
+  /** Restores a dump of the database into a new database, and returns its URL. */
   copyOf(url: string): string {
     const dump = join(this.#directory, 'dump.sql')
     this.#run('pg_dump', ['--no-sync', `--file=${dump}`, url])

@@ -1,6 +1,6 @@
 /**
- * A Redis server of the test's own: its data in a temporary directory, on a free port of loopback, and gone with the test. It needs Debian's
- * `redis-server`, or one on the PATH. Where that is missing its tests are left out; in CI it has to be there.
+ * A temporary Redis server on a free loopback port. It needs `redis-server` on the PATH. Otherwise the tests are
+ * skipped locally and fail in CI.
  */
 
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
@@ -16,7 +16,7 @@ const isInstalled = (process.env.PATH ?? '')
   .split(delimiter)
   .some(folder => existsSync(join(folder, 'redis-server')))
 
-/** False: its tests are left out. */
+/** Whether the Redis tests run. */
 export const hasRedis = isInstalled || process.env.CI === 'true'
 
 export class RedisServer {
@@ -43,7 +43,7 @@ export class RedisServer {
     return `redis://127.0.0.1:${this.port}`
   }
 
-  /** Starts it, or starts it again. */
+  /** Starts or restarts the server. */
   async up(): Promise<void> {
     const settings = {
       ...{ port: String(this.port), bind: '127.0.0.1', dir: this.#directory, save: '' },
@@ -67,7 +67,7 @@ export class RedisServer {
     await promise
   }
 
-  /** As a crash: kill -9. */
+  /** Kills the server with SIGKILL. */
   async crash(): Promise<void> {
     const child = this.#process
     this.#process = undefined
@@ -89,7 +89,7 @@ export class RedisServer {
     this.cli('replicaof', 'no', 'one')
   }
 
-  /** How many commands the server is sent while `meanwhile` lasts: a script is one. */
+  /** Counts the commands that the server receives while `meanwhile` runs. A script counts as one command. */
   async statementsDuring(meanwhile: () => Promise<unknown>): Promise<number> {
     const monitor = spawn('redis-cli', ['-p', String(this.port), 'monitor'])
     const lines = createInterface(monitor.stdout)
@@ -102,13 +102,13 @@ export class RedisServer {
     return count
   }
 
-  /** Empties it, and returns its URL. */
+  /** Deletes all data and returns the server URL. */
   empty(): string {
     this.cli('flushall')
     return this.url
   }
 
-  /** The URL of an empty database of its own. */
+  /** Returns the URL of an unused database. */
   database(): string {
     return `${this.url}/${++this.#databases}`
   }

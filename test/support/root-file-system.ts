@@ -35,7 +35,7 @@ export function canRunContainers(): boolean {
     execFileSync('runc', ['--version'], { stdio: 'ignore' })
     if (process.getuid?.() === 0) return true
   } catch {
-    // It is told below.
+    // A missing runc is reported below.
   }
   console.log('left out, as they need runc and root: tests of real containers')
   return false

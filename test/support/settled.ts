@@ -3,7 +3,7 @@
 import { expect } from 'vitest'
 import type { VirtualClock } from '../../sim/virtual-clock.ts'
 
-/** What the promise gives, after the virtual time that it takes. `note` is told if that is too long. */
+/** Advances virtual time until the promise settles. If `limitMs` is exceeded, the error includes `note()`. */
 export async function settledWithin<T>(
   clock: VirtualClock,
   promise: Promise<T>,

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll } from 'vitest'
 import { LoopbackNodes, type Made } from './loopback-nodes.ts'
 
-/** One mesh of three for all tests of a describe block, which may stop its nodes in the last of them. */
+/** A three-node mesh that all tests in a describe block share. Only the last test may stop nodes. */
 export class SharedMesh {
   #all: LoopbackNodes | undefined
   #nodes: readonly [Made, Made, Made] | undefined

@@ -35,13 +35,13 @@ export class SimulatedNets {
     return net
   }
 
-  /** A new process on the host, once the one before is dead. */
+  /** Starts a new process on the host. The previous process must be dead. */
   async restart(net: NetOfTest): Promise<void> {
     Object.assign(net, this.#life(net.host, this.nets.indexOf(net), {}))
     await this.clock.advanceBy(1)
   }
 
-  /** Two nets; the first has dialled the second. */
+  /** Returns two networks, of which the first has dialled the second. */
   async pair(options: Omit<NetworkOptions, 'self'> = {}): Promise<[NetOfTest, NetOfTest]> {
     const [a, b] = [await this.add(options), await this.add(options)]
     a.log.connect(b.host.address)

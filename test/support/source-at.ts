@@ -1,4 +1,4 @@
-/** Carillon as it was at a commit of this repository, for who compares or mixes versions. */
+/** Extracts Carillon at a given commit, for tests that compare or mix versions. */
 
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
@@ -7,7 +7,10 @@ import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** Returns its entry, which is gone when this process ends. It has its own dependencies, and this checkout's for what a build would bundle. */
+/**
+ * Returns the entry file of a copy that is deleted when this process exits. The copy has its own dependencies, but
+ * takes bundled ones from this checkout.
+ */
 export function sourceAt(commit: string): string {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-source-'))
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }))

@@ -1,6 +1,6 @@
 /**
- * A node as a process, whose handler has steps. It appends a line to a file for each thing that happens, before the next one can: what is
- * in the file has happened, whenever the process is killed.
+ * A node process with a workflow handler. It appends each event to a file synchronously, so the file is accurate
+ * whenever the process is killed.
  */
 
 import { appendFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { createNode, type Run } from '../../src/index.ts'
 interface Life {
   readonly dataDir: string
   readonly file: string
-  /** Tasks to schedule: those of an earlier life are there already. */
+  /** The number of tasks to schedule. Tasks from earlier starts are already stored. */
   readonly tasks: number
 }
 
@@ -29,7 +29,7 @@ const work = async (run: Run): Promise<number> => {
   }
   const first = await step('first')
   await Promise.all([step('left'), step('right')])
-  // Longer than a handler stays for: the run is entered again.
+  // The sleep is long enough to suspend the run, so the handler is replayed.
   await run.sleep(1100 + Math.random() * 3000)
   note('given', run.taskId, 'message', await run.waitFor('go'))
   const last = await step('last')
@@ -49,7 +49,7 @@ for (;;) {
   await sleep(250)
   let open = 0
   for await (const { id, state } of node.tasks()) {
-    // Two processes have died under its run, and it is not to blame.
+    // The test's kills can make a healthy run fail as poison.
     if (state === 'dead') await node.retry(id)
     open++
   }

@@ -1,4 +1,6 @@
-/** What a data directory holds, read with the store's own classes: no running node is asked, so none can talk itself out of it. */
+/**
+ * Reads a data directory directly with the store classes, so the result does not depend on what a running node reports.
+ */
 
 import { openDataDir } from '../../src/adapters/stores/data-dir.ts'
 import { SystemClock } from '../../src/adapters/system/system-clock.ts'
@@ -9,19 +11,19 @@ import { Run } from '../../src/model/task/record.ts'
 
 export interface StoreListing {
   readonly store: string
-  /** By range, then by task id: the tasks that have not ended. */
+  /** The unfinished tasks by range and task ID. */
   readonly ranges: ReadonlyMap<number, ReadonlyMap<string, ListedTask>>
 }
 
 export interface ListedTask {
   readonly dueAt: number
-  /** Equal where the records are, but for what each store forgets of the ended by itself. */
+  /** A comparable form of the record. It omits data about ended runs, which each replica prunes independently. */
   readonly record: string
 }
 
 const PAGE = 500
 
-/** Begins a boot of its own in the directory, so give it a copy of one that is in use. */
+/** Opening the store counts as a new boot, so pass a copy of any directory that is in use. */
 export async function listStore(dir: string): Promise<StoreListing> {
   const clock = new SystemClock()
   const open = await openDataDir(dir, { clock })

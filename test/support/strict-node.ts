@@ -1,4 +1,4 @@
-/** A node with strict tasks as a process of its own, whose clocks can be moved (strict-program.ts, movable-clock.mjs). */
+/** A node process with strict tasks and adjustable clocks (strict-program.ts, movable-clock.mjs). */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { renameSync, writeFileSync } from 'node:fs'
@@ -10,9 +10,9 @@ const PROGRAM = join(import.meta.dirname, 'strict-program.ts')
 const CLOCK = join(import.meta.dirname, 'movable-clock.mjs')
 
 export interface Report {
-  /** Stores that it holds for live. */
+  /** The number of members that the node sees as live. */
   readonly live: number
-  /** Ranges that it owns. */
+  /** The number of ranges that the node owns. */
   readonly owned: number
   readonly refused: readonly string[]
 }
@@ -26,7 +26,7 @@ export class StrictNode {
   readonly child: ChildProcess
   readonly #clockFile: string
   #clocks: Clocks = { aheadMs: 0, sleptMs: 0 }
-  /** What it said last. */
+  /** The latest status report. */
   said: Report = { live: 0, owned: 0, refused: [] }
 
   constructor(options: object, clockFile: string) {
@@ -47,7 +47,7 @@ export class StrictNode {
 
   setClock(clocks: Partial<Clocks>): void {
     this.#clocks = { ...this.#clocks, ...clocks }
-    // At once, as it may be read at any moment.
+    // Replace the file atomically, because the child may read it at any time.
     writeFileSync(`${this.#clockFile}.new`, JSON.stringify(this.#clocks))
     renameSync(`${this.#clockFile}.new`, this.#clockFile)
   }

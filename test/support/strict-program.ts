@@ -1,6 +1,7 @@
 /**
- * A node whose strict handlers write down each start and end, with their fences; its callers write down which end they were told of. It
- * schedules what it is sent, and tells five times a second how it is (node-process.ts).
+ * A node whose strict handlers log each start and end with the fence, and whose callers log the outcome that they
+ * receive. It schedules the tasks that the parent sends, and reports its status five times per second
+ * (node-process.ts).
  */
 
 import { existsSync, openSync, writeSync } from 'node:fs'
@@ -10,7 +11,7 @@ import type { StrictTask } from './strict-story.ts'
 
 const { story, ...options } = JSON.parse(process.argv[2] as string) as { story: string }
 const file = openSync(story, 'a')
-/** Every line at once, and whole: the processes share the file. */
+/** Writes each line in one synchronous call, because the processes share the file. */
 const note = (...words: readonly (string | undefined)[]): void => void writeSync(file, `${words.join(' ')}\n`)
 
 const node = await createNode({
@@ -27,7 +28,7 @@ const node = await createNode({
   },
 })
 
-/** Until it is known to be scheduled, and how it ended: a call that was refused, or had no answer, is made again. */
+/** Schedules the task and waits for its outcome. Rejected and unanswered calls are retried. */
 async function carryOut({ id, guarantee, at, ms }: StrictTask): Promise<void> {
   for (;;) {
     try {

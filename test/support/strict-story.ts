@@ -1,4 +1,4 @@
-/** What strict handlers and their callers wrote down (strict-program.ts), and what of it breaks a guarantee. */
+/** Checks the log of strict-program.ts for violated guarantees. */
 
 import type { Guarantee } from '../../src/index.ts'
 
@@ -7,12 +7,12 @@ export interface StrictTask {
   readonly guarantee: Guarantee
   /** Epoch ms. */
   readonly at: number
-  /** How long its handler takes. */
+  /** The duration of the handler. */
   readonly ms: number
 }
 
 interface Story {
-  /** Fences, in the order in which they were written. */
+  /** The fences in log order. */
   readonly starts: string[]
   readonly ends: string[]
   readonly told: string[]
@@ -32,8 +32,8 @@ function storiesOf(text: string): ReadonlyMap<string, Story> {
 }
 
 /**
- * `looksAtFences`: an end counts if callers were told of it. Else each end counts that a handler reached, as where nobody asks whether the
- * attempt is still the latest.
+ * Returns the violations. With `looksAtFences`, a completion counts only if callers received it. Otherwise every
+ * handler completion counts, as in a system without fencing.
  */
 export function brokenGuarantees(
   tasks: readonly StrictTask[],
@@ -60,7 +60,7 @@ export function brokenGuarantees(
   return broken
 }
 
-/** Of the tasks: those that were begun and have not ended, as far as handlers have written. */
+/** Returns the tasks for which the log has no outcome yet. */
 export function openOf(tasks: readonly StrictTask[], text: string): string[] {
   const stories = storiesOf(text)
   return tasks

@@ -1,7 +1,4 @@
-/**
- * Tasks for tests of what keeps and carries them: arbitrary definitions, their bytes, and bytes that somebody has
- * meddled with.
- */
+/** Arbitrary task definitions and corrupted encodings for storage and wire format tests. */
 
 import fc from 'fast-check'
 import { expect } from 'vitest'
@@ -11,7 +8,7 @@ import { Run, TaskRecord } from '../../src/model/task/record.ts'
 import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import { RUN_STATES } from '../../src/model/task/states.ts'
 
-/** The same values at every run of a property; to hunt, change the seed. */
+/** Property test options with a fixed seed. Change the seed to explore other values. */
 export const runs = (numRuns: number): { numRuns: number; seed: number } => ({ numRuns, seed: 20_260 })
 
 export const CALLER = Uint8Array.of(0, 1, 2, 3, 0xfc, 0xfd, 0xfe, 0xff)
@@ -76,7 +73,7 @@ export function definitionOf(input: Partial<DefinitionInput> = {}, n = 7): Defin
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** A one-shot, and nothing else. */
+/** A minimal one-off task. */
 export const PLAIN: DefinitionInput = {
   id: 'task',
   isGenerated: false,
@@ -89,7 +86,7 @@ export const PLAIN: DefinitionInput = {
   payload: undefined,
 }
 
-/** A recurring one: at 2000, 3000, 4000 ... */
+/** A schedule with occurrences at 2000, 3000, 4000 and so on. */
 export const EVERY_SECOND: Schedule = { kind: 'every', everyMs: 1000, from: 'phase', anchor: 0 }
 
 export function recordOf(definition = definitionOf(), life = 1000): TaskRecord {
@@ -102,7 +99,7 @@ export function runOf(instant: number, parts: Partial<Run> = {}): Run {
   return Object.assign(new Run(instant, parts.manual ?? false), parts)
 }
 
-/** As the journal keeps it: the instant of the retry and that of the end share a place. */
+/** An arbitrary run as the journal stores it. The retry time and the end time share one field. */
 export const run: fc.Arbitrary<Run> = fc
   .record({
     instant,
@@ -127,7 +124,7 @@ export const run: fc.Arbitrary<Run> = fc
     })
   })
 
-/** What a bad disk or a peer makes of good bytes: cut, some changed, some put in or taken out. */
+/** Corrupts valid bytes by truncating them, or by changing, inserting or removing bytes. */
 export function meddled(good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
   const edit = fc.record({
     kind: fc.constantFrom('cut', 'set', 'flip', 'insert', 'remove'),
@@ -147,14 +144,14 @@ export function meddled(good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array
   })
 }
 
-/** Any bytes, and good ones that were meddled with. */
+/** Generates random bytes and corrupted valid bytes. */
 export const badBytes = (good: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> =>
   fc.oneof(
     { weight: 1, arbitrary: fc.uint8Array({ maxLength: 200 }) },
     { weight: 3, arbitrary: meddled(good) },
   )
 
-/** Decodes, or throws CorruptBytes and nothing else. */
+/** Returns the decoded value, or undefined on CorruptBytes. Any other error fails the test. */
 export function decodesOrIsCorrupt<T>(decode: () => T): T | undefined {
   try {
     return decode()

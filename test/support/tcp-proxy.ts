@@ -1,4 +1,6 @@
-/** The way to a server on this machine, which can be cut, swallow what the server answers, hold back what it is sent, or forget its connections. */
+/**
+ * A proxy to a local server that can reset connections, drop responses, delay requests or silently drop all traffic.
+ */
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
@@ -7,18 +9,18 @@ export class TcpProxy {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   #forgotten = new WeakSet<Socket>()
-  /** What the server answers gets lost. */
+  /** Whether server responses are dropped. */
   isMute = false
-  /** New connections end at once. */
+  /** Whether new connections are closed immediately. */
   isClosed = false
   /** The port to which new connections go. */
   target: number
-  /** Those that are open at the near end. */
+  /** The open client-side sockets. */
   readonly #near = new Set<Socket>()
   connectionsMax = 0
-  /** What is held back, to be passed on in this order; undefined: nothing is. */
+  /** The delayed writes in order, or undefined if traffic is not being held. */
   #held: Array<() => void> | undefined
-  /** What `hold` begins with. */
+  /** The text that starts a hold, and the queue for that hold. */
   #heldFrom: { readonly text: string; readonly held: Array<() => void> } | undefined
 
   private constructor(target: number) {
@@ -28,7 +30,7 @@ export class TcpProxy {
       const far = connect({ port: this.target, host: '127.0.0.1', noDelay: true })
       this.#near.add(near)
       for (const event of ['end', 'error', 'close']) near.once(event, () => this.#near.delete(near))
-      // Counted when it speaks: the end of the one that it replaces may be seen later than its beginning.
+      // Count on first data, because a new connection can be seen before the close of the connection that it replaces.
       near.once('data', () => {
         this.connectionsMax = Math.max(this.connectionsMax, this.#near.size)
       })
@@ -71,12 +73,12 @@ export class TcpProxy {
     return this.#near.size
   }
 
-  /** The connections of now stay open at both ends, and nothing gets through: as when a router has dropped them from its table. */
+  /** Drops all traffic on the current connections but leaves them open, like a router that lost its NAT entries. */
   forget(): void {
     for (const socket of this.#sockets) this.#forgotten.add(socket)
   }
 
-  /** What is sent from now on reaches the server only when the returned function is called. */
+  /** Delays all data for the server until the returned function is called. */
   hold(): () => void {
     const pass = this.holdFrom('')
     this.#held = this.#heldFrom?.held
@@ -87,7 +89,7 @@ export class TcpProxy {
     return this.#held !== undefined
   }
 
-  /** As `hold`, from the first piece on that has this text. */
+  /** Like `hold`, but starts at the first chunk that contains `text`. */
   holdFrom(text: string): () => void {
     const held: Array<() => void> = []
     this.#heldFrom = { text, held }
@@ -98,7 +100,7 @@ export class TcpProxy {
     }
   }
 
-  /** Ends all connections, without a word. */
+  /** Resets all connections. */
   cut(): void {
     for (const socket of this.#sockets) socket.resetAndDestroy()
   }

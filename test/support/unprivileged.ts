@@ -1,8 +1,8 @@
-/** Commands that permission bits hold for: the superuser reads everything, unless it gives that up first. */
+/** Runs commands that must obey file permissions. Root bypasses them unless it drops these capabilities. */
 
 const CAPABILITIES = '-dac_override,-dac_read_search'
 
-/** The command, to be started with setpriv (util-linux) where that is needed. */
+/** Wraps the command in setpriv (util-linux) when running as root. */
 export function unprivileged(command: string, args: readonly string[]): [string, string[]] {
   if (process.getuid?.() !== 0) return [command, [...args]]
   return ['setpriv', ['--bounding-set', CAPABILITIES, '--inh-caps', CAPABILITIES, command, ...args]]

@@ -122,7 +122,7 @@ test('an inOrder task that has left memory wakes on time', async () => {
   const since = mesh.now
   await mesh.node.schedule({ name: 'sleeper', tenant: 'a', inOrder: true })
   await mesh.node.schedule(Array.from({ length: 2000 }, () => ({ name: 'job', after: '800 days' })))
-  // A running handler prevents skipping, so the journal rests and is flushed.
+  // A running handler prevents skipping, so the idle journal is flushed.
   mesh.node.handle('busy', () => mesh.sleep('5m'))
   await mesh.node.schedule({ name: 'busy' })
   await mesh.advance('10m')

@@ -1,4 +1,4 @@
-/** `jitter: 'auto'`: which minute a task gets, and that it keeps it. */
+/** Tests which minute `jitter: 'auto'` assigns to a task, and that the choice is stable. */
 
 import { expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/index.ts'
@@ -12,7 +12,7 @@ const startAt = '2030-04-10T12:00:00Z'
 const handlers = { work: (): void => undefined }
 const auto = (id: string, cron = '0 9 * * *'): TaskOptions => ({ id, name: 'work', cron, jitter: 'auto' })
 
-/** All minutes of the hour at nine but one have a task. */
+/** Returns a task for each minute from 09:00 to 09:59, except for `free`. */
 function crowd(free: number, days = '* * *'): TaskOptions[] {
   const minutes = [...Array(60).keys()].filter(minute => minute !== free)
   return minutes.map(minute => ({ id: `c${minute}`, name: 'work', cron: `${minute} 9 ${days}` }))
@@ -22,7 +22,7 @@ async function nextOf(mesh: TestMesh, id: string): Promise<string> {
   return new Date((await mesh.node.task(id))?.nextAt ?? 0).toISOString()
 }
 
-test('it gets the quietest minute that the mesh has, runs there, and stays when that is no longer so', async () => {
+test('auto jitter picks the least busy minute in the mesh and keeps it when the load changes', async () => {
   const mesh = await meshOf({ nodes: 3, startAt, handlers })
   await mesh.nodes[1]?.schedule(crowd(37))
   await mesh.node.schedule(auto('digest'))
@@ -38,7 +38,7 @@ test('it gets the quietest minute that the mesh has, runs there, and stays when 
   expect(await nextOf(mesh, 'digest')).toMatch(/T09:05:/)
 })
 
-test('a monthly task looks at its own day, and one-shots count', async () => {
+test('auto jitter for a monthly task uses the load on its day, including one-off tasks', async () => {
   const mesh = await meshOf({ startAt, handlers })
   await mesh.node.schedule([...crowd(20, '1 * *').slice(1), { name: 'work', at: '2030-05-01T09:00:30Z' }])
   await mesh.node.schedule(auto('bill', '0 9 1 * *'))
@@ -51,7 +51,7 @@ test.each([
     'calls at once',
     (mesh: TestMesh, tasks: TaskOptions[]) => Promise.all(tasks.map(task => mesh.node.schedule(task))),
   ],
-])('tasks of %s fill the minutes before their next instant evenly', async (_, schedule) => {
+])('auto jitter spreads tasks evenly over their interval: %s', async (_, schedule) => {
   const mesh = await meshOf({ startAt, handlers })
   await schedule(
     mesh,
@@ -63,9 +63,9 @@ test.each([
   expect(tasks).toEqual(Array(15).fill(3))
 })
 
-test('its owner keeps the minute, whatever a caller has chosen meanwhile', async () => {
+test('the owner keeps the assigned minute even if a caller picks another', async () => {
   const mesh = await meshOf({ nodes: 3, startAt, handlers })
-  // Two nodes have different views: the first one's is some seconds old.
+  // The first node's view of the load is a few seconds out of date.
   await mesh.node.schedule([...crowd(37), auto('other', '0 3 * * *')])
   await mesh.advance('1m')
   await mesh.node.schedule(auto('another', '0 4 * * *'))
@@ -75,7 +75,7 @@ test('its owner keeps the minute, whatever a caller has chosen meanwhile', async
   expect(answers.map(({ status }) => status).sort()).toEqual(['created', 'exists'])
 })
 
-test('a call that follows at once comes after it, and an export says auto', async () => {
+test('auto jitter preserves call order and is exported as auto', async () => {
   const mesh = await meshOf({ startAt, handlers })
   const [, isCancelled] = await Promise.all([mesh.node.schedule(auto('gone')), mesh.node.cancel('gone')])
   expect(isCancelled).toBe(true)
@@ -85,7 +85,7 @@ test('a call that follows at once comes after it, and an export says auto', asyn
   expect(exportedTask(task!)).toMatchObject({ every: 20_000, jitter: 'auto' })
 })
 
-test('each id can have each delay', () => {
+test('delayedBy can produce any delay for any task ID', () => {
   const schedule = { kind: 'every', everyMs: 3_600_000, from: 'phase', anchor: 0 } as const
   for (let i = 0; i < 20_000; i++) {
     const byMs = ((i * 7919) % 3600) * 1000
@@ -97,7 +97,7 @@ test.each([
   [{ after: '1m', jitter: 'auto' }, /only with `every`/],
   [{ every: '1h', from: 'completion', jitter: 'auto' }, /no fixed start time/],
   [{ every: '1h', jitter: 'automatic' }, /'auto'/],
-])('%j is refused', async (options, message) => {
+])('the options %j are rejected', async (options, message) => {
   const mesh = await meshOf({ handlers })
   await expect(mesh.node.schedule({ name: 'work', ...options } as TaskOptions)).rejects.toMatchObject({
     ...{ code: 'INVALID', field: 'jitter' },

@@ -1,4 +1,4 @@
-/** A backfill: which instants run, in which order, and that each does so once. */
+/** Tests which occurrences a backfill runs, their order, and that each runs once. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
@@ -20,8 +20,8 @@ function backfilled(mesh: TestMesh, outcome = 'completed'): number[] {
   return mesh.runs.filter(run => run.backfilled && run.outcome === outcome).map(run => run.scheduledAt)
 }
 
-describe.each([1, 3])('of %i nodes', nodes => {
-  test('the instants of whole days in the zone of the task run as they would have, and are marked', async () => {
+describe.each([1, 3])('a backfill on %i nodes', nodes => {
+  test('runs whole days in the time zone of the task, and marks the runs as backfilled', async () => {
     const seen: unknown[] = []
     const work = ({ taskId, backfilled, payload, tenant }: Run): void =>
       void seen.push({ taskId, backfilled, payload, tenant })
@@ -52,7 +52,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     })
   })
 
-  test('repeated months later, elsewhere and after a deploy, only what is new runs; with another key all', async () => {
+  test('runs only new occurrences when repeated, unless its key differs', async () => {
     const mesh = await meshOf({ nodes, startAt, handlers: { work } })
     await mesh.node.schedule(NIGHTLY)
     const ask = (node: TestMesh['node']): Promise<unknown> =>
@@ -75,7 +75,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(backfilled(mesh)).toEqual([...INSTANTS, ...INSTANTS])
   })
 
-  test.each([1, 3])('%i go on at a time, oldest first, also through a crash', async concurrency => {
+  test.each([1, 3])('runs %i at a time, oldest first, even across a crash', async concurrency => {
     const mesh = await meshOf({ nodes, startAt, handlers: { work: slow } })
     await mesh.node.schedule(NIGHTLY)
     await mesh.node.backfill('nightly', { ...WEEK, concurrency })
@@ -95,7 +95,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
   })
 })
 
-test('a failure holds up no later instant, and only a retry runs it again', async () => {
+test('a failed backfill run does not block later runs, and only retry() repeats it', async () => {
   let isBroken = true
   const work = (run: Run): void => {
     if (isBroken && run.scheduledAt === INSTANTS[1]) throw new Error('no data')
@@ -115,7 +115,7 @@ test('a failure holds up no later instant, and only a retry runs it again', asyn
   expect(backfilled(mesh).sort()).toEqual(INSTANTS)
 })
 
-test('what was cancelled runs with the next backfill', async () => {
+test('the next backfill runs cancelled occurrences', async () => {
   const mesh = await meshOf({ startAt, handlers: { work: slow } })
   await mesh.node.schedule(NIGHTLY)
   const { instants } = await mesh.node.backfill('nightly', WEEK)
@@ -127,7 +127,7 @@ test('what was cancelled runs with the next backfill', async () => {
   expect(backfilled(mesh)).toEqual(INSTANTS)
 })
 
-test('thousands run in their order, none of the future, and strict ones too', async () => {
+test('a large exactly-once backfill runs in order and excludes future occurrences', async () => {
   const mesh = await meshOf({ startAt, handlers: { work } })
   await mesh.node.schedule({ id: 'often', name: 'work', every: '1m', guarantee: 'exactly-once' })
   const now = mesh.now
@@ -147,7 +147,7 @@ test.each([
   ['nightly', { ...WEEK, key: 'a/b' }, 'key', /letters/],
   ['once', WEEK, 'id', /is not recurring/],
   ['rests', WEEK, 'id', /end of each run/],
-])('%s with %o is refused', async (id, options, field, message) => {
+])('a backfill of %s with %o is rejected', async (id, options, field, message) => {
   const mesh = await meshOf({ startAt, handlers: { work } })
   await mesh.node.schedule([
     NIGHTLY,
@@ -160,7 +160,7 @@ test.each([
   })
 })
 
-test('an unknown task is refused, and so are too many instants, with how far one reaches', async () => {
+test('a backfill rejects an unknown task, and suggests an end time if the range is too large', async () => {
   const mesh = await meshOf({ startAt, handlers: { work } })
   await expect(mesh.node.backfill('nightly', WEEK)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   await mesh.node.schedule({ id: 'often', name: 'work', every: '1m' })

@@ -1,4 +1,6 @@
-/** Rules, calendars, skips and first runs at whole nodes, on virtual time. 1 January 2026, when that begins, is a Thursday. */
+/**
+ * Tests recurrence rules, calendars, skips and first runs in virtual time, which starts on Thursday, 1 January 2026.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
@@ -20,7 +22,7 @@ const reasonsOf = async (mesh: TestMesh, instant: string): Promise<string> => {
 }
 
 describe.each([1, 3])('%i nodes', nodes => {
-  test('a rule fires with its dates, and ends with its last instant', async () => {
+  test('an rrule honours RDATE and EXDATE, and ends after its last occurrence', async () => {
     const mesh = await meshOf({ nodes, handlers })
     const task = {
       id: 'rule',
@@ -38,7 +40,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     expect(ran(mesh)).toBe('01-05T08:00 01-20T08:00 02-02T08:00')
     expect(mesh.runs.every(({ lateMs }) => lateMs < 100)).toBe(true)
     expect((await mesh.node.result('rule')).state).toBe('completed')
-    // Its program goes on scheduling it.
+    // Scheduling the finished task again does not revive it.
     expect((await mesh.node.schedule(task)).status).toBe('exists')
     expect(await mesh.node.task('rule')).toBeNull()
   })
@@ -64,7 +66,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     expect(ran(mesh)).toBe('01-02T09:00 01-04T09:00 01-05T09:00')
   })
 
-  test('a calendar that changes takes instants away and gives them back, also the one that is stored', async () => {
+  test('a calendar change removes and restores occurrences, including the stored next one', async () => {
     const mesh = await meshOf({ nodes, handlers })
     await mesh.node.calendars.set('closed', { dates: '2026-01-01..2026-01-31' })
     await mesh.node.schedule({ ...DAILY, except: 'closed' })
@@ -77,7 +79,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     expect(ran(mesh)).toBe('01-03T09:00 01-05T09:00')
   })
 
-  test('a node that starts on a holiday runs nothing on it, and makes up for the day before after it', async () => {
+  test('a node that starts on a holiday defers its catch-up run until the holiday ends', async () => {
     const mesh = await meshOf({ nodes, handlers })
     await mesh.node.schedule({ ...DAILY, id: 'other', name: 'nobody' })
     await mesh.node.calendars.set('france', { dates: '2026-01-02' })
@@ -97,7 +99,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     ])
   })
 
-  test('a skip holds through a deploy and a restart, is shown, and can be undone', async () => {
+  test('a skip survives a deploy and a restart, is visible and can be undone', async () => {
     const mesh = await meshOf({ nodes, handlers })
     const task = { ...DAILY, tz: 'Europe/Paris' }
     await mesh.node.schedule(task)
@@ -118,7 +120,7 @@ describe.each([1, 3])('%i nodes', nodes => {
       skips: [{ from: at('01-02T23:00') }, { from: at('01-05T08:00') }],
     })
     expect(await reasonsOf(mesh, '01-01T08:00')).toBe('did-not-run\nskip: it was skipped manually')
-    // The day stays skipped at another time; the instant is none any more.
+    // After the schedule changes, a skipped day still applies, but a skipped timestamp no longer matches.
     await mesh.node.schedule({ ...task, cron: '0 11 * * *' })
     mesh.crash(0)
     await mesh.restart(0)
@@ -126,7 +128,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     expect(ran(mesh)).toBe('01-02T08:00 01-04T10:00 01-05T10:00')
   })
 
-  test('first: now runs once when the task is made, and at no later deploy', async () => {
+  test('first: now runs once at creation and not on later deploys', async () => {
     const mesh = await meshOf({ nodes, handlers })
     const task = { ...DAILY, first: 'now' } as const
     await Promise.all(mesh.nodes.map(node => node.schedule(task)))
@@ -147,28 +149,31 @@ describe('otherwise', () => {
   test.each([
     ['next', '01-26T09:00 02-25T09:00', '01-26T09:00'],
     ['previous', '01-23T09:00 02-25T09:00', '01-23T09:00'],
-  ] as const)('%s moves an instant off a weekend that is closed later', async (otherwise, wanted, moved) => {
-    const mesh = await meshOf({ handlers })
-    await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
-    await mesh.node.schedule({ ...PAYROLL, otherwise, max: 2 })
-    await mesh.advance('20d')
-    await mesh.node.calendars.set('closed', { hours: 'sat,sun' })
-    expect(await nextOf(mesh)).toBe(moved)
-    expect(await reasonsOf(mesh, '01-25T09:00')).toContain(`moves it to 2026-${moved}`)
-    expect(await reasonsOf(mesh, moved)).toContain(
-      'moved: The occurrence was moved here from 2026-01-25T09:00',
-    )
-    await mesh.advance('80d')
-    expect(ran(mesh)).toBe(wanted)
-    expect(mesh.runs.every(({ lateMs }) => lateMs < 100)).toBe(true)
-  })
+  ] as const)(
+    '%s moves an occurrence off a weekend that is added to the calendar later',
+    async (otherwise, wanted, moved) => {
+      const mesh = await meshOf({ handlers })
+      await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
+      await mesh.node.schedule({ ...PAYROLL, otherwise, max: 2 })
+      await mesh.advance('20d')
+      await mesh.node.calendars.set('closed', { hours: 'sat,sun' })
+      expect(await nextOf(mesh)).toBe(moved)
+      expect(await reasonsOf(mesh, '01-25T09:00')).toContain(`moves it to 2026-${moved}`)
+      expect(await reasonsOf(mesh, moved)).toContain(
+        'moved: The occurrence was moved here from 2026-01-25T09:00',
+      )
+      await mesh.advance('80d')
+      expect(ran(mesh)).toBe(wanted)
+      expect(mesh.runs.every(({ lateMs }) => lateMs < 100)).toBe(true)
+    },
+  )
 
   test.each([
     ['previous', '2026-01-25', '2026-12-25', '01-24T09:00'],
     ['next', '2026-12-25', '2026-01-25', '01-25T09:00'],
     ['next', '2026-01-25', '2026-01-25..2026-01-26', '01-26T09:00'],
   ] as const)(
-    'with %s, a calendar that goes from %s to %s after the run brings no second one',
+    '%s does not repeat a run when the calendar then changes from %s to %s',
     async (otherwise, before, after, first) => {
       const mesh = await meshOf({ handlers })
       await mesh.node.calendars.set('closed', { dates: before })
@@ -180,7 +185,7 @@ describe('otherwise', () => {
     },
   )
 
-  test('an instant that is moved into the past by a late holiday is made up for, not lost', async () => {
+  test('catches up an occurrence that a new holiday moves into the past', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
     await mesh.node.schedule({ ...PAYROLL, otherwise: 'previous' })
@@ -192,7 +197,7 @@ describe('otherwise', () => {
     ])
   })
 
-  test('a task whose last instant is moved ends with that run', async () => {
+  test('ends a task after its moved last occurrence', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.calendars.set('closed', { hours: 'sat,sun' })
     await mesh.node.schedule({ ...PAYROLL, otherwise: 'previous', end: '2026-01-31T00:00Z' })
@@ -204,7 +209,7 @@ describe('otherwise', () => {
     expect(await mesh.node.task('daily')).toBeNull()
   })
 
-  test('a message for the next run goes where that is moved', async () => {
+  test('delivers an early message to the moved run', async () => {
     const mesh = await meshOf({ handlers: { job: (run: Run) => run.waitFor('go') } })
     await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
     await mesh.node.schedule({ ...PAYROLL, otherwise: 'next' })
@@ -222,7 +227,7 @@ test.each([
   [{ every: '3h', from: 'completion' }, '01-01T09:00 01-01T12:00 01-02T09:00 01-02T12:00 01-05T09:00'],
   [{ every: '3h', tz: 'Asia/Tokyo', first: 'now', max: 2 }, '01-01T00:00 01-01T03:00'],
   [{ every: '1d', first: 'now', anchor: '2026-01-01T10:00Z', max: 1 }, '01-01T10:00'],
-] as const)('%j runs within hours only', async (schedule, wanted) => {
+] as const)('%j runs only within the calendar hours', async (schedule, wanted) => {
   const mesh = await meshOf({ handlers })
   await mesh.node.calendars.set('office', { hours: 'mon-fri 9-13' })
   await mesh.node.schedule({ name: 'job', only: 'office', ...schedule })
@@ -230,7 +235,7 @@ test.each([
   expect(ran(mesh)).toBe(wanted)
 })
 
-test('a pause lets the instants of a task with a calendar pass, moved ones too', async () => {
+test('a pause skips occurrences that a calendar has moved', async () => {
   const mesh = await meshOf({ handlers })
   await mesh.node.calendars.set('closed', { hours: 'sat,sun' })
   await mesh.node.schedule({ ...DAILY, cron: '0 9 * * 6', except: 'closed', otherwise: 'next' })
@@ -243,7 +248,7 @@ test('a pause lets the instants of a task with a calendar pass, moved ones too',
   expect(ran(mesh)).toBe('01-12T09:00')
 })
 
-test('a task goes on by its own instants once its skips, or its calendar, are gone', async () => {
+test('a task returns to its plain schedule when its skips and calendar are removed', async () => {
   const mesh = await meshOf({ handlers })
   await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
   await mesh.node.schedule({ ...DAILY, except: 'closed', otherwise: 'next' })
@@ -255,7 +260,7 @@ test('a task goes on by its own instants once its skips, or its calendar, are go
   expect(ran(mesh)).toBe('01-01T09:00 01-02T09:00')
 })
 
-test('a skip is no occurrence, takes the jitter along, and does not disturb a run under way', async () => {
+test('a skip does not count towards max, accounts for jitter and leaves an active run alone', async () => {
   const mesh = await meshOf({ handlers: { job: () => mesh.sleep('2h') } })
   await mesh.node.schedule({ ...DAILY, jitter: '10m', max: 2 })
   await mesh.advance('10h')
@@ -268,7 +273,7 @@ test('a skip is no occurrence, takes the jitter along, and does not disturb a ru
   ])
 })
 
-test('a skip of what counts from an end waits one interval more; one of the last instant ends the task', async () => {
+test('a skip adds one interval with from: completion, and skipping the last occurrence ends a task', async () => {
   const mesh = await meshOf({ handlers })
   await mesh.node.schedule({ id: 'poll', name: 'job', every: '1h', from: 'completion', max: 1 })
   await mesh.node.schedule({ ...DAILY, end: '2026-01-01T12:00Z' })
@@ -279,14 +284,14 @@ test('a skip of what counts from an end waits one interval more; one of the last
   expect((await mesh.node.result('daily')).state).toBe('skipped')
 })
 
-test('a repeated skip with one requestId skips one instant', async () => {
+test('repeating a skip with the same requestId skips one occurrence', async () => {
   const mesh = await meshOf({ nodes: 3, handlers })
   await mesh.node.schedule(DAILY)
   for (const node of mesh.nodes) await node.skip('daily', undefined, { requestId: 'once' })
   expect(await nextOf(mesh)).toBe('01-02T09:00')
 })
 
-test('bad input is refused when it is given, with what was meant', async () => {
+test('invalid calendar and skip arguments are rejected with a hint', async () => {
   const mesh = await meshOf({ handlers })
   const { node } = mesh
   await node.calendars.set('weekend', { hours: 'sat,sun' })
@@ -354,7 +359,7 @@ test('the longest rule fits into a definition with all calendars and skips', asy
   expect((await node.task('long'))?.name).toHaveLength(200)
 })
 
-test('a calendar stays while a task names it; a task that lacks one waits, and says so', async () => {
+test('a calendar in use cannot be removed, and a task with a missing calendar waits', async () => {
   const follow = (run: Run): void => void run.schedule({ ...DAILY, id: undefined, except: 'later' })
   const mesh = await meshOf({ handlers: { ...handlers, follow } })
   await mesh.node.calendars.set('closed', { hours: 'sun' })
@@ -368,7 +373,7 @@ test('a calendar stays while a task names it; a task that lacks one waits, and s
     true,
     false,
   ])
-  // Nobody waits for the answer to a follow-up.
+  // A follow-up task has no caller that could receive a rejection.
   await mesh.node.schedule({ name: 'follow' })
   await mesh.advance('9h10m')
   const [task] = await Array.fromAsync(mesh.node.tasks({ name: 'job' }))
@@ -379,7 +384,7 @@ test('a calendar stays while a task names it; a task that lacks one waits, and s
   expect(mesh.ran('job').map(({ scheduledAt }) => short(scheduledAt))).toEqual(['01-01T09:00'])
 })
 
-test('an export has the rule, the calendars and the skips of a task, and runs no first run again', async () => {
+test('an export preserves the rule, calendars and skips, and does not repeat first: now', async () => {
   const [from, to] = [await meshOf({ handlers }), await meshOf({ handlers })]
   await from.node.calendars.set('closed', { hours: 'sat,sun' })
   await from.node.schedule({

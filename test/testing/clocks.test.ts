@@ -1,4 +1,4 @@
-/** With one wrong clock no run starts early, none is stuck, and calls through the other nodes go on. */
+/** With one wrong clock, no run starts early or gets stuck, and the other nodes keep serving calls. */
 
 import { expect, test } from 'vitest'
 import type { MeshView } from '../../src/model/task/views.ts'
@@ -15,7 +15,7 @@ async function statusOf(mesh: TestMesh, number: number): Promise<MeshView> {
 }
 
 for (const off of ['1h', '-1h', '30s', '-30s']) {
-  test(`a node whose clock is off by ${off} hands its ranges over, and takes part again when it is right`, async () => {
+  test(`a node whose clock is off by ${off} gives up its ranges until the clock is corrected`, async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { tick: () => 1 } })
     const definitions = Array.from({ length: TASKS }, (_, i) => ({
       id: `t${i}`,
@@ -34,7 +34,7 @@ for (const off of ['1h', '-1h', '30s', '-30s']) {
     const runs = mesh.runs.slice(before)
     expect(runs).toHaveLength(TASKS * 12)
     for (const { lateMs } of runs) expect(Math.abs(lateMs)).toBeLessThan(3000)
-    // Also for ids of its ranges.
+    // Calls also succeed for tasks in the skewed node's ranges.
     for (const { id } of definitions) await mesh.node.schedule({ id, name: 'tick', every: EVERY_MS })
 
     mesh.skew(2, 0)

@@ -1,4 +1,4 @@
-/** A handler that kills its process: it does not kill a whole mesh, and runs beside it complete. */
+/** A poison handler, which kills its process, must not take down the whole mesh or fail other runs. */
 
 import { expect, test } from 'vitest'
 import type { Node } from '../../src/api/types.ts'
@@ -22,7 +22,7 @@ class World {
         quick: () => undefined,
       },
     })
-    // The program calls its node while the mesh is whole.
+    // Call each node once while the mesh is healthy.
     for (const node of world.mesh.nodes) await node.task('deadly')
     return world
   }
@@ -36,7 +36,7 @@ class World {
     await mesh.sleep('1h')
   }
 
-  /** A new version of the program, at all nodes. */
+  /** Restarts the killed nodes and deploys a fixed handler to all nodes. */
   async mend(): Promise<void> {
     for (const node of this.killed) await this.mesh.restart(node)
     for (const node of this.mesh.nodes) node.handle('deadly', () => 'mended')
@@ -55,7 +55,7 @@ class World {
 const BESIDE = ['a', 'b', 'c', 'd', 'e', 'f']
 
 test.each([0, 3, 50, 1000, 4000])(
-  'that does so after %i ms is set aside after two nodes, and the third one completes the rest',
+  'a run that kills its node after %i ms fails as poison after two nodes, and the other runs complete',
   async afterMs => {
     const world = await World.of(3, afterMs)
     const { mesh } = world
@@ -75,7 +75,7 @@ test.each([0, 3, 50, 1000, 4000])(
   },
 )
 
-test('is started again by hand, and completes once it is mended', async () => {
+test('a poison run completes when retried after a fix', async () => {
   const world = await World.of(3, 0)
   await world.mesh.node.schedule({ id: 'deadly', name: 'deadly', after: '1s' })
   await world.mesh.advance('30s')
@@ -85,7 +85,7 @@ test('is started again by hand, and completes once it is mended', async () => {
   expect(await world.lastRunOf('deadly')).toMatchObject({ state: 'completed', result: 'mended' })
 })
 
-test('and recurs is paused with its run, or the next instant would take one more node', async () => {
+test('a recurring poison task is paused so that it cannot kill another node', async () => {
   const world = await World.of(3, 0)
   await world.mesh.node.schedule({ id: 'deadly', name: 'deadly', every: '10s' })
   await world.mesh.advance('1m')
@@ -101,7 +101,7 @@ test('and recurs is paused with its run, or the next instant would take one more
 })
 
 test.each([0, 50, 1000])(
-  'of a node that is alone, and does so after %i ms, lets the others run at the third start',
+  'a run that kills a standalone node after %i ms lets the other runs complete on the third start',
   async afterMs => {
     const world = await World.of(1, afterMs)
     const { mesh, killed } = world

@@ -1,6 +1,6 @@
 /**
- * Five kinds of handlers, and twenty ways in which a deploy changes them under their open runs. Each result says whose it is, so a
- * handler that got another one's fails; each effect is noted.
+ * Five kinds of workflow handlers, and twenty deploys that change them during unfinished runs. Each result identifies
+ * its run and step, so a handler fails if it receives the wrong result. Every side effect is recorded.
  */
 
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -11,20 +11,20 @@ type Work = (run: Run<number>) => Promise<unknown>
 export interface Deploy {
   readonly before: Work
   readonly after: Work
-  /** What `check` has to say. */
+  /** The expected verdict of `check`. */
   readonly verdict: 'goes-on' | 'held'
-  /** Of those that are held: the deploy that lets them go on. Else a person does. */
+  /** The deploy that unblocks the runs. Without it, blocked runs need a manual retry. */
   readonly mended?: Work
 }
 
-/** `effect` does one thing for the run, which takes a moment, and gives its proof. */
+/** `effect` performs a short side effect for the run and returns a string that identifies it. */
 export function deploysOf(effect: (run: Run, what: string) => Promise<string>): Record<string, Deploy> {
   const does = (run: Run, what: string) => () => effect(run, what)
   const own = (run: Run, what: string, got: unknown) => {
     if (got !== `${run.taskId} ${what}`)
       throw Object.assign(new Error(`${what} gave ${got}`), { retryable: false })
   }
-  /** A step in a helper: the text of the handler does not name it. */
+  /** Calls a step through a helper, so the step call is not in the handler's source. */
   const step = async (run: Run, name: string, what = name, options?: StepOptions<string>) =>
     own(run, what, await run.step(name, does(run, what), options))
   const parts = async (run: Run, items: readonly string[], options = {}, more = {}) => {
@@ -32,7 +32,7 @@ export function deploysOf(effect: (run: Run, what: string) => Promise<string>): 
     for (const [i, got] of (await run.all(tasks, options)).entries()) own(run, items[i] as string, got)
   }
   const undo = (run: Run) => ({ undo: () => effect(run, 'REFUND') })
-  /** All runs stand here at the deploy. */
+  /** All runs are in this sleep during the deploy. */
   const pause = (run: Run) => run.sleep('5m', { name: 'pause' })
 
   const saga: Work = async run => {

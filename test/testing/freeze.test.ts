@@ -1,4 +1,4 @@
-/** A freeze: what starts, what waits, what its end brings, and what the call promises. */
+/** Tests which runs wait during a freeze, what happens when it ends, and what freeze() guarantees. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
@@ -9,14 +9,14 @@ const HOUR = 3_600_000
 const work = (): void => undefined
 const WHY = 'the database moves'
 
-/** Tasks in all ranges, each second. */
+/** Schedules tasks across the ranges that run every second. */
 async function busy(mesh: TestMesh): Promise<void> {
   await mesh.node.schedule(Array.from({ length: 40 }, (_, i) => ({ id: `t${i}`, name: 'work', every: '1s' })))
   await mesh.advance('3s')
 }
 
-describe.each([1, 3])('of %i nodes', nodes => {
-  test('nothing starts, also of what is scheduled meanwhile, and it ends by itself', async () => {
+describe.each([1, 3])('a freeze on %i nodes', nodes => {
+  test('blocks existing and new tasks until it expires', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     await mesh.node.schedule({ id: 'later', name: 'work', after: '10m' })
     const freeze = await mesh.node.freeze({ for: '1h', why: WHY })
@@ -32,7 +32,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect((await mesh.node.status()).freeze).toBeUndefined()
   })
 
-  test('at a thaw misfire decides, and history says why', async () => {
+  test('applies the misfire policy on thaw and appears in the history', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     for (const misfire of ['once', 'all', 'skip'] as const)
       await mesh.node.schedule({ id: misfire, name: 'work', every: '10m', misfire })
@@ -48,11 +48,11 @@ describe.each([1, 3])('of %i nodes', nodes => {
     const { reasons } = await mesh.node.explain('once')
     expect(reasons.map(({ code }) => code)).toEqual(['completed', 'frozen'])
     expect(await mesh.node.thaw()).toEqual({ thawed: false, silent: [] })
-    // The time of the freeze is nobody's lateness.
+    // Time spent frozen does not count as lateness.
     for (const node of mesh.nodes) expect((await node.status()).latenessMs.max).toBeLessThan(1000)
   })
 
-  test('it resolves once the runs have ended, also one whose handler goes on after a cancel', async () => {
+  test('resolves once active handlers have finished, including cancelled ones', async () => {
     const mesh: TestMesh = await meshOf({ nodes })
     mesh.nodes.at(-1)?.handle('long', run => mesh.sleep(run.payload))
     await mesh.advance('1s')
@@ -70,7 +70,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(mesh.now - began).toBeLessThan(31_000)
   })
 
-  test('a run that waits in a step is not waited for, and goes on afterwards with what came meanwhile', async () => {
+  test('does not wait for suspended workflows, which resume after it', async () => {
     const order = async (run: Run): Promise<unknown> => {
       await run.sleep('10m')
       return [await run.waitFor('paid'), await run.all([{ name: 'work' }])]
@@ -88,7 +88,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(await mesh.until(Promise.all(tasks.map(task => task.result())))).toEqual([[1, [7]], [7]])
   })
 
-  test('a retry waits, and uses up no attempt', async () => {
+  test('delays a retry without consuming an attempt', async () => {
     const flaky = ({ attempt }: Run): void => {
       if (attempt === 1) throw new Error('no')
     }
@@ -102,7 +102,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(mesh.runs.map(({ outcome }) => outcome)).toEqual(['failed', 'completed'])
   })
 
-  test('it outlasts a power cut of all nodes', async () => {
+  test('survives a power failure on all nodes', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     await busy(mesh)
     await mesh.node.freeze({ for: '5m' })
@@ -116,7 +116,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
   })
 })
 
-test('explain tells of it with its reason, of instants that are due and of those within it', async () => {
+test('explain reports the freeze and its reason for overdue and upcoming occurrences', async () => {
   const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule({ id: 'tick', name: 'work', every: '10m' })
   await mesh.advance('11m')
@@ -133,7 +133,7 @@ test('explain tells of it with its reason, of instants that are due and of those
   expect(await codesAt('2026-01-01T02:00Z')).toEqual(['scheduled'])
 })
 
-test('another freeze makes it longer, never shorter', async () => {
+test('a second freeze can extend the first but not shorten it', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const first = await mesh.node.freeze({ for: '1h', why: WHY })
   await mesh.advance('1m')
@@ -141,7 +141,7 @@ test('another freeze makes it longer, never shorter', async () => {
   expect(await mesh.nodes[2]?.freeze({ for: '2h' })).toEqual({ ...first, until: mesh.now + 2 * HOUR })
 })
 
-test('of two at once each caller that is answered has all the time that it asked for', async () => {
+test('each successful concurrent freeze gets its full duration', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const asked = [HOUR, 2 * HOUR, 3 * HOUR].map((ms, i) => mesh.nodes[2 - i]?.freeze({ for: ms }))
   const ends = await Promise.allSettled(asked)
@@ -153,7 +153,7 @@ test('of two at once each caller that is answered has all the time that it asked
   }
 })
 
-test('it is refused if it ends before the runs do', async () => {
+test('freeze() rejects if the freeze expires before the active runs finish', async () => {
   const mesh: TestMesh = await meshOf({ handlers: { long: () => mesh.sleep('1m') } })
   await mesh.node.schedule({ name: 'long' })
   await mesh.advance('1s')
@@ -173,14 +173,14 @@ test.each([
   [{ for: '1h', wait: 'no' }, 'wait'],
   [{ for: '1h', reason: 'x' }, 'reason'],
   [undefined, 'for'],
-])('%j is refused', async (options, field) => {
+])('freeze() rejects %j', async (options, field) => {
   const mesh = await meshOf()
   await expect(mesh.node.freeze(options as never)).rejects.toMatchObject({ code: 'INVALID', field })
   expect((await mesh.node.frozen()).freeze).toBeNull()
 })
 
-describe('in a mesh with faults', () => {
-  test('a node that is cut off is named, the others are frozen, and it is once the cut has healed', async () => {
+describe('a freeze in a mesh with faults', () => {
+  test('names a partitioned node as unconfirmed, and freezes it after recovery', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { work } })
     await busy(mesh)
     mesh.partition([2])
@@ -196,7 +196,7 @@ describe('in a mesh with faults', () => {
     expect(await mesh.node.frozen()).toMatchObject({ isStill: true, silent: [] })
   })
 
-  test('a node that restarts behind a cut stays frozen, and goes on when it hears of the thaw', async () => {
+  test('holds on a node that restarts in a partition, until it learns of the thaw', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { work } })
     await busy(mesh)
     await mesh.node.freeze({ for: '1h' })
@@ -215,7 +215,7 @@ describe('in a mesh with faults', () => {
     expect((await mesh.nodes[2]?.status())?.freeze).toBeUndefined()
   })
 
-  test('a node that was down hears of it before it starts anything, and the call waits for it', async () => {
+  test('reaches a restarting node before it starts any run, and freeze() waits for that node', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { work } })
     await busy(mesh)
     mesh.crash(2)
@@ -229,7 +229,7 @@ describe('in a mesh with faults', () => {
     expect(mesh.runs).toHaveLength(before)
   })
 
-  test('a node that joins with an empty disk starts nothing', async () => {
+  test('applies to a node that joins with an empty disk', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { work } })
     await busy(mesh)
     await mesh.node.freeze({ for: '1h' })
@@ -242,21 +242,18 @@ describe('in a mesh with faults', () => {
     expect(await mesh.nodes[1]?.frozen()).toMatchObject({ isStill: true })
   })
 
-  test.each(['a', 'b', 'c', 'd'])(
-    'a node that joins a mesh without one starts runs at once (%s)',
-    async seed => {
-      const mesh = await meshOf({ nodes: 3, seed, handlers: { work } })
-      await busy(mesh)
-      mesh.crash(1)
-      await mesh.restart(1, { wipe: true })
-      await mesh.advance('10s')
-      const before = mesh.runs.length
-      await mesh.advance('5s')
-      expect(new Set(mesh.runs.slice(before).map(({ task }) => task)).size).toBe(40)
-    },
-  )
+  test.each(['a', 'b', 'c', 'd'])('does not delay a joining node if none is active (seed %s)', async seed => {
+    const mesh = await meshOf({ nodes: 3, seed, handlers: { work } })
+    await busy(mesh)
+    mesh.crash(1)
+    await mesh.restart(1, { wipe: true })
+    await mesh.advance('10s')
+    const before = mesh.runs.length
+    await mesh.advance('5s')
+    expect(new Set(mesh.runs.slice(before).map(({ task }) => task)).size).toBe(40)
+  })
 
-  test('a thaw also ends a freeze that only a node behind a cut has', async () => {
+  test('is ended by thaw() even if only a partitioned node has it', async () => {
     const mesh = await meshOf({ nodes: 3 })
     mesh.partition([2])
     await mesh.nodes[2]?.freeze({ for: '1h', wait: false })
@@ -267,7 +264,7 @@ describe('in a mesh with faults', () => {
     for (const node of mesh.nodes) expect((await node.status()).freeze).toBeUndefined()
   })
 
-  test('a node by whose clock the freeze is over does not confirm it', async () => {
+  test('is not confirmed by a node whose clock shows it as expired', async () => {
     const mesh = await meshOf({ nodes: 3 })
     mesh.skew(2, '10m')
     await expect(mesh.node.freeze({ for: '5m' })).rejects.toMatchObject({ code: 'UNCONFIRMED' })

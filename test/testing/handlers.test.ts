@@ -10,7 +10,7 @@ import { meshOf } from './meshes.ts'
 const HOUR = 3_600_000
 const BEGAN = Date.UTC(2026, 0, 1)
 
-test('virtual time stands still while a handler does real work', async () => {
+test('virtual time does not advance while a handler does real work', async () => {
   const mesh = await meshOf({
     handlers: {
       read: async () => {
@@ -26,7 +26,7 @@ test('virtual time stands still while a handler does real work', async () => {
   )
 })
 
-test('handlers that work side by side are reported in the order in which they began, however long each takes', async () => {
+test('concurrent handlers are reported in start order, regardless of their real duration', async () => {
   const order: string[] = []
   const slow = (ms: number) => async (run: Run) => {
     await realSleep(ms)
@@ -40,7 +40,7 @@ test('handlers that work side by side are reported in the order in which they be
   expect(order).toHaveLength(3)
 })
 
-test('a handler that hangs is named, with what to do', async () => {
+test('a hanging handler fails advance() with its name and a remedy', async () => {
   const mesh = await meshOf({ handlerMs: 50, handlers: { hang: () => new Promise(() => {}) } })
   await mesh.node.schedule({ id: 'job', name: 'hang', after: '1m' })
   await expect(mesh.advance('2m')).rejects.toMatchObject({
@@ -50,14 +50,14 @@ test('a handler that hangs is named, with what to do', async () => {
   expect(mesh.ran({ outcome: 'running' })).toHaveLength(1)
 })
 
-test('a handler that hangs while nobody advances fails what waits', async () => {
+test('a hanging handler fails pending calls even without advance()', async () => {
   const mesh = await meshOf({ handlerMs: 50, handlers: { hang: () => new Promise(() => {}) } })
   const task = await mesh.node.schedule({ id: 'job', name: 'hang' })
   await expect(task.result()).rejects.toMatchObject({ code: 'STUCK' })
   await expect(mesh.advance('1m')).rejects.toMatchObject({ code: 'STUCK' })
 })
 
-test('a handler may wait in virtual time, and its timeout runs', async () => {
+test('a handler can sleep in virtual time, and its timeout applies', async () => {
   const mesh = await meshOf({
     handlers: {
       slow: async (run: Run<string>) => {
@@ -78,7 +78,7 @@ test('a handler may wait in virtual time, and its timeout runs', async () => {
   expect(late?.error).toMatchObject({ code: 'ABORTED' })
 })
 
-test('time goes on while a handler waits for something that the test decides', async () => {
+test('virtual time advances while a handler waits in meanwhile()', async () => {
   const gate = Promise.withResolvers<string>()
   const mesh = await meshOf({ handlers: { gated: () => mesh.meanwhile(gate.promise) } })
   const task = await mesh.node.schedule({ name: 'gated' })
@@ -104,7 +104,7 @@ test('a handler may call the node, and wait for what it scheduled', async () => 
   expect(await mesh.until(task.result())).toBe('child said hello')
 })
 
-test('a handler does not move time', async () => {
+test('calling advance() from a handler fails the run', async () => {
   const mesh = await meshOf({ handlers: { wrong: () => mesh.advance('1m') } })
   const task = await mesh.node.schedule({ name: 'wrong', retry: false })
   await expect(task.result()).rejects.toMatchObject({
@@ -121,7 +121,7 @@ test('handlers added with handle() are recorded, too', async () => {
   expect(mesh.ran('added')).toMatchObject([{ outcome: 'completed', result: 7 }])
 })
 
-test('handlers that take several runs at once do so here, with an end for each run', async () => {
+test('batch handlers work in the test mesh, with an outcome for each run', async () => {
   const mesh = await meshOf({
     handlers: {
       defined: defineHandler({ batch: 5 }, runs => runs.map(({ payload }) => [runs.length, payload])),
@@ -142,7 +142,7 @@ test('handlers that take several runs at once do so here, with an end for each r
   expect(mesh.runs.map(({ outcome }) => outcome)).toEqual(['completed', 'completed', 'completed', 'failed'])
 })
 
-test('what a handler logs when it is given up is kept, in order', async () => {
+test('lines that a handler logs after an abort are kept in order', async () => {
   const slow = async (run: Run<string>) => {
     run.log('begins')
     await mesh.meanwhile(new Promise(resolve => run.signal.addEventListener('abort', resolve)))

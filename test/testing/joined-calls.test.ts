@@ -1,13 +1,13 @@
-/** Calls about the same thing are joined into one run. */
+/** Debounce and throttle merge calls with the same key or ID into one run. */
 
 import { expect, test } from 'vitest'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
-/** When the runs began, ms after the first call, and with which payload. */
+/** Returns the start time of each run, in ms after `from`, and its payload. */
 const began = (mesh: TestMesh, from: number) => mesh.runs.map(({ at, payload }) => [at - from, payload])
 
-test('debounce: one run once the calls have ended, with the latest payload; then a new one', async () => {
+test('debounce runs once with the latest payload after each burst of calls', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3, handlers: { index: () => undefined } })
   const from = mesh.now
   const call = (payload: number) =>
@@ -26,7 +26,7 @@ test('debounce: one run once the calls have ended, with the latest payload; then
   ])
 })
 
-test('debounce with max: calls without end do not put it off for ever', async () => {
+test('debounce with max runs even if calls never stop', async () => {
   const mesh: TestMesh = await meshOf({ handlers: { index: () => undefined } })
   const from = mesh.now
   for (let payload = 0; payload < 25; payload++) {
@@ -41,13 +41,13 @@ test('debounce with max: calls without end do not put it off for ever', async ()
   ])
 })
 
-test('throttle: the first call runs at once, those within the time after it once, at its end', async () => {
+test('throttle runs the first call immediately and merges later calls into one trailing run', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3, handlers: { push: () => mesh.sleep('2s') } })
   const from = mesh.now
   const call = (payload: number) => mesh.node.schedule({ name: 'push', key: 'ann', payload, throttle: '1m' })
   await call(1)
   await mesh.advance('1s')
-  // It is in its handler.
+  // The first run is still active.
   await call(2)
   await mesh.advance('10s')
   await call(3)
@@ -64,7 +64,7 @@ test('throttle: the first call runs at once, those within the time after it once
   ])
 })
 
-test('a run that waits for a worker takes the payload of a later call, and keeps its place', async () => {
+test('a debounced run that waits for a worker takes the latest payload', async () => {
   const mesh: TestMesh = await meshOf({ concurrency: 1, handlers: { work: () => mesh.sleep('1m') } })
   await mesh.node.schedule({ name: 'work', payload: 'first' })
   await mesh.advance('1s')
@@ -76,7 +76,7 @@ test('a run that waits for a worker takes the payload of a later call, and keeps
   expect(mesh.runs.map(({ payload }) => payload)).toEqual(['first', 3])
 })
 
-test('what does not go with them is refused', async () => {
+test('invalid debounce and throttle options are rejected', async () => {
   const mesh = await meshOf({ handlers: { work: () => undefined } })
   const refused = (options: object) =>
     expect(mesh.node.schedule({ name: 'work', ...options })).rejects.toMatchObject({ code: 'INVALID' })
@@ -87,7 +87,7 @@ test('what does not go with them is refused', async () => {
   await refused({ throttle: 0, key: 'a' })
 })
 
-test.each([1, 3])('a repeated schedule is answered as it was the first time (%i nodes)', async nodes => {
+test.each([1, 3])('a repeated schedule request returns its original status (%i nodes)', async nodes => {
   const mesh = await meshOf({ nodes, handlers: { job: () => 1 } })
   const told: string[] = []
   for (const [requestId, every] of Object.entries({ a: '1h', b: '1h', c: '2h' }))

@@ -1,11 +1,11 @@
-/** Limits of handlers hold for the whole mesh. */
+/** Handler limits apply across the whole mesh. */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
 import type { TestMesh, TestRun } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
-/** The most of these runs that went on at one time. */
+/** Returns the peak concurrency of the runs. */
 function together(runs: readonly TestRun[]): number {
   const changes = runs.flatMap(({ at, endedAt }) => [
     { at, by: 1 },
@@ -21,7 +21,7 @@ function together(runs: readonly TestRun[]): number {
   return most
 }
 
-/** The most runs that began within any stretch of that length. */
+/** Returns the maximum number of starts in any window of `ms`. */
 function begunWithin(runs: readonly TestRun[], ms: number): number {
   const starts = runs.map(({ at }) => at).sort((a, b) => a - b)
   return Math.max(...starts.map((at, i) => starts.slice(i).filter(each => each < at + ms).length))
@@ -31,7 +31,7 @@ const tasks = (count: number, more: object = {}) =>
   Array.from({ length: count }, () => ({ name: 'work', ...more }))
 
 for (const nodes of [1, 3])
-  test(`so many runs of a handler go on at a time on ${nodes === 1 ? 'a node' : 'three nodes'}, and no fewer`, async () => {
+  test(`the concurrency limit is reached but not exceeded on ${nodes === 1 ? 'a node' : 'three nodes'}`, async () => {
     const mesh: TestMesh = await meshOf({ nodes })
     for (const node of mesh.nodes) node.handle('work', () => mesh.sleep('1s'), { limit: { concurrency: 2 } })
     await mesh.advance('5s')
@@ -44,7 +44,7 @@ for (const nodes of [1, 3])
     expect(Math.max(...mesh.runs.map(run => run.endedAt ?? 0)) - from).toBeLessThan(20_000)
   })
 
-test('one at a time means one in the whole mesh, and all nodes get their turn', async () => {
+test('a concurrency limit of 1 applies mesh-wide and starves no node', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3 })
   for (const node of mesh.nodes) node.handle('work', () => mesh.sleep(100), { limit: { concurrency: 1 } })
   await mesh.advance('5s')
@@ -56,7 +56,7 @@ test('one at a time means one in the whole mesh, and all nodes get their turn', 
   expect(mesh.runs.length).toBeGreaterThan(30)
 })
 
-test('no more begin within any period than the rate says, on all nodes together', async () => {
+test('a rate limit holds in every window across all nodes', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3 })
   for (const node of mesh.nodes) node.handle('work', () => undefined, { limit: { rate: '10/s' } })
   await mesh.advance('5s')
@@ -66,18 +66,18 @@ test('no more begin within any period than the rate says, on all nodes together'
   expect(begunWithin(mesh.runs, 1000)).toBe(10)
 })
 
-test('a rate counts when a handler begins, however long it takes then', async () => {
+test('a rate limit counts starts, regardless of run duration', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3 })
   for (const node of mesh.nodes) node.handle('work', () => mesh.sleep('1m'), { limit: { rate: '5/s' } })
   await mesh.advance('5s')
   await mesh.node.schedule(tasks(100))
-  // The first permits take a moment: most of the nodes are asked before.
+  // The first permits are delayed until a majority of nodes has responded.
   await mesh.advance('11500ms')
   expect(mesh.runs.length).toBeGreaterThanOrEqual(48)
   expect(begunWithin(mesh.runs, 1000)).toBe(5)
 })
 
-test('with per: tenant each tenant has the limit, beside that of all', async () => {
+test('a per-tenant limit applies together with the overall limit', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3 })
   const limit = [{ concurrency: 1, per: 'tenant' }, { concurrency: 3 }] as const
   const work = ({ payload }: Run) => mesh.sleep('1s').then(() => payload)
@@ -93,7 +93,7 @@ test('with per: tenant each tenant has the limit, beside that of all', async () 
   }
 })
 
-test('what waits for a permit is told', async () => {
+test('explain reports a run that waits for a concurrency limit', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 1 })
   mesh.node.handle('work', () => mesh.sleep('1h'), { limit: { concurrency: 1 } })
   await mesh.node.schedule(tasks(1))
@@ -110,7 +110,7 @@ test('what waits for a permit is told', async () => {
   ])
 })
 
-test('a full queue refuses what is due at once, or has its caller wait', async () => {
+test('a full queue rejects immediately due tasks, or makes the caller wait with whenFull', async () => {
   const limits = { work: { waiting: 5 } }
   const mesh: TestMesh = await meshOf({ concurrency: 1 })
   mesh.node.handle('work', () => mesh.sleep('10s'), { limit: limits.work })
@@ -121,7 +121,7 @@ test('a full queue refuses what is due at once, or has its caller wait', async (
   const taken = results.filter(each => each === 'created').length
   expect(taken).toBeGreaterThanOrEqual(5)
   expect(taken).toBeLessThan(10)
-  // It was promised before, whatever waits then.
+  // A delayed task is accepted regardless of the queue length.
   await mesh.node.schedule({ name: 'work', after: '1s' })
   const waiting = mesh.node.schedule(tasks(4, { payload: 'patient' }), { whenFull: 'wait' })
   expect(await mesh.until(waiting)).toHaveLength(4)
@@ -134,7 +134,7 @@ test('a full queue refuses what is due at once, or has its caller wait', async (
   ).rejects.toMatchObject({ code: 'ABORTED' })
 })
 
-test('in a cut only the side with most of the nodes starts limited runs, and so many in all', async () => {
+test('in a partition, only the majority side starts limited runs, and the limit holds', async () => {
   const mesh: TestMesh = await meshOf({ nodes: 3 })
   for (const node of mesh.nodes) node.handle('work', () => mesh.sleep(400), { limit: { concurrency: 1 } })
   await mesh.node.schedule(tasks(300))
@@ -144,7 +144,7 @@ test('in a cut only the side with most of the nodes starts limited runs, and so 
   const heal = mesh.partition([2])
   await mesh.advance('30s')
   const meanwhile = mesh.runs.filter(({ at }) => at > cutAt)
-  // Its lease ends 2 s after it last had an answer.
+  // The isolated node's lease expires 2 s after its last response.
   expect(meanwhile.filter(({ node, at }) => node === 2 && at > cutAt + 2000)).toEqual([])
   expect(together(meanwhile.filter(({ node }) => node !== 2))).toBe(1)
   expect(meanwhile.length).toBeGreaterThan(20)

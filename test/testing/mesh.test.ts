@@ -1,4 +1,4 @@
-/** Crashes, partitions and skewed clocks of a test mesh; and that a seed replays. */
+/** Tests crashes, partitions, clock skew and seeded determinism in a test mesh. */
 
 import { setTimeout as realSleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
@@ -9,7 +9,7 @@ import { meshOf } from './meshes.ts'
 const SECOND = 1000
 const BEGAN = Date.UTC(2026, 0, 1)
 
-test('another node goes on when one crashes, and it comes back', async () => {
+test('another node takes over from a crashed node, which can then rejoin', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { tick: () => 1 } })
   await mesh.node.schedule({ id: 'often', name: 'tick', every: '10s' })
   await mesh.advance('1m')
@@ -28,17 +28,20 @@ test('another node goes on when one crashes, and it comes back', async () => {
   expect(mesh.runs).toHaveLength(15)
 })
 
-test.each([1, 3, 5])('the last one goes on when two of three crash at once, with seed %i', async seed => {
-  const mesh = await meshOf({ seed, nodes: 3, handlers: { tick: () => 1 } })
-  await mesh.node.schedule({ id: 'd', name: 'tick', every: '1h' })
-  await mesh.advance('1m')
-  mesh.crash(1)
-  mesh.crash(2)
-  await mesh.advance('12h')
-  expect(mesh.runs).toHaveLength(12)
-})
+test.each([1, 3, 5])(
+  'the last node keeps running tasks when two of three crash together (seed %i)',
+  async seed => {
+    const mesh = await meshOf({ seed, nodes: 3, handlers: { tick: () => 1 } })
+    await mesh.node.schedule({ id: 'd', name: 'tick', every: '1h' })
+    await mesh.advance('1m')
+    mesh.crash(1)
+    mesh.crash(2)
+    await mesh.advance('12h')
+    expect(mesh.runs).toHaveLength(12)
+  },
+)
 
-test('a run that was cut off by a crash is begun again elsewhere, with the same id', async () => {
+test('a run interrupted by a crash restarts on another node with the same ID', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { slow: () => mesh.sleep('30s') } })
   await mesh.node.schedule({ id: 'job', name: 'slow', after: '10s' })
   await mesh.advance('20s')
@@ -66,7 +69,7 @@ test('a single node keeps its tasks over a crash, unless its disk is lost', asyn
   expect(mesh.runs).toEqual([])
 })
 
-test('a node that was closed may be started again, and misfires are made up for', async () => {
+test('a closed node can restart and catches up on missed occurrences', async () => {
   const mesh = await meshOf({ handlers: { mail: () => 1 } })
   await mesh.node.schedule({ id: 'hourly', name: 'mail', cron: '0 * * * *' })
   await mesh.node.close()
@@ -76,7 +79,7 @@ test('a node that was closed may be started again, and misfires are made up for'
   expect(mesh.runs.map(({ lateMs }) => lateMs)).toEqual([30 * 60_000, 0])
 })
 
-test('both sides of a partition go on, and their ends are merged at the heal', async () => {
+test('both sides of a partition run a task, and duplicates stop after recovery', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { tick: () => 1 } })
   await mesh.node.schedule({ id: 'often', name: 'tick', every: '1m' })
   await mesh.advance('1m')
@@ -92,7 +95,7 @@ test('both sides of a partition go on, and their ends are merged at the heal', a
   expect(mesh.runs.slice(from)).toHaveLength(5)
 })
 
-test('a skewed clock fires early, and is told; jumps over idle time are not', async () => {
+test('clock skew shifts runs and emits clock-jump, but skipped idle time does not', async () => {
   const mesh = await meshOf({ handlers: { mail: () => 1 } })
   const steps: number[] = []
   mesh.node.on('clock-jump', ({ byMs }) => steps.push(byMs))
@@ -107,7 +110,10 @@ test('a skewed clock fires early, and is told; jumps over idle time are not', as
 })
 
 describe('the same seed', () => {
-  /** With everything that could differ: three nodes, handlers in real time, a crash, a cut, retries with jitter. */
+  /**
+   * A scenario with many sources of nondeterminism: three nodes, real-time handlers, a crash, a partition and jittered
+   * retries.
+   */
   async function story(seed: number): Promise<readonly TestRun[]> {
     let calls = 0
     const mesh = await meshOf({
@@ -156,7 +162,7 @@ describe('the same seed', () => {
   })
 })
 
-test('a mistyped option of a method is refused, with the name that it may have meant', async () => {
+test('a misspelled test mesh option is rejected with a suggestion', async () => {
   const mesh = await meshOf({ nodes: 2, handlers: { tick: () => 1 } })
   const wrong = (value: object): never => value as never
   expect(() => mesh.crash(0, wrong({ powercut: true }))).toThrow(
@@ -169,7 +175,7 @@ test('a mistyped option of a method is refused, with the name that it may have m
   await expect(mesh.until(() => false, { within: '1s' })).rejects.toThrow("{ within: '3 weeks' }")
 })
 
-test('a broadcast waits for a node that is silent for a second', async () => {
+test('a broadcast waits for a node that is unreachable for a second', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: {} })
   for (const node of mesh.nodes) await node.handle('empty', () => 1, { broadcast: true })
   await mesh.advance('5s')

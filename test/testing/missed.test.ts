@@ -1,4 +1,4 @@
-/** After a time without an owner or a handler a mesh makes up for missed instants by `misfire`, whichever node goes on. */
+/** After a period without an owner or a handler, the node that takes over applies the `misfire` policy. */
 
 import { describe, expect, test } from 'vitest'
 import type { TestMesh } from '../../testing/index.ts'
@@ -10,8 +10,8 @@ function mostAtOnce({ runs }: TestMesh): number {
   return Math.max(...starts.map((from, i) => starts.slice(i).filter(at => at < from + 900).length))
 }
 
-describe.each(['once', 'skip'] as const)('each second, with `%s`', misfire => {
-  test('no burst follows when the acting node dies', async () => {
+describe.each(['once', 'skip'] as const)('a task that runs every second with misfire: %s', misfire => {
+  test('causes no burst when its owner dies', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { poll: () => undefined } })
     await mesh.node.schedule({ id: 'poll', name: 'poll', every: '1s', misfire })
     await mesh.advance('10s')
@@ -19,11 +19,11 @@ describe.each(['once', 'skip'] as const)('each second, with `%s`', misfire => {
     mesh.crash(mesh.runs.at(-1)?.node as number)
     await mesh.advance('30s')
     expect(mesh.runs.length).toBeGreaterThan(before + 20)
-    // The latest of those that passed, and the one after it.
+    // At most the latest missed occurrence and the next regular one start together.
     expect(mostAtOnce(mesh)).toBeLessThanOrEqual(2)
   })
 
-  test('nor when the last node with the handler was away for a while', async () => {
+  test('causes no burst after a period without a handler', async () => {
     const mesh = await meshOf({ nodes: 3 })
     const poll = (): void => undefined
     mesh.nodes[1]?.handle('poll', poll)
@@ -39,7 +39,7 @@ describe.each(['once', 'skip'] as const)('each second, with `%s`', misfire => {
   })
 })
 
-test('`max` counts over all starts of all nodes, also when another one acts by then', async () => {
+test('max counts runs across restarts and owner changes', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { mail: () => undefined } })
   for (let start = 0; start < 4; start++) {
     await mesh.nodes[start % 3]?.schedule({ id: 'three', name: 'mail', every: '1h', max: 3 })

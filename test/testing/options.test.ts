@@ -1,4 +1,4 @@
-/** Unknown options are refused: if they were ignored, users would notice too late. */
+/** Unknown options are rejected, because users would notice an ignored option too late. */
 
 import { afterAll, expect, test } from 'vitest'
 import { createTestMesh } from '../../testing/index.ts'
@@ -30,7 +30,7 @@ test.each<[string, unknown[], RegExp]>([
   ['status', [{ verbose: true }], /^verbose is not a known option/],
   ['token', [{ expires: '5m' }], /^expires is not a known option. Valid options: ttl, signal/],
   ['close', [{ timeout: 5 }], /^timeout is not a known option: write graceMs/],
-])('%s(%o)', async (method, given, message) => {
+])('%s(%o) is rejected', async (method, given, message) => {
   const call = async (): Promise<unknown> => node[method]?.(...given)
   await expect(call()).rejects.toMatchObject({
     code: 'INVALID',
@@ -38,7 +38,7 @@ test.each<[string, unknown[], RegExp]>([
   })
 })
 
-test('tasks() wants a filter', async () => {
+test('tasks() rejects an invalid filter', async () => {
   const first = async (filter: unknown): Promise<unknown> =>
     (mesh.node.tasks(filter as never) as AsyncGenerator).next()
   for (const filter of [null, 'mail', 5])

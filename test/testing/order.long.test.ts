@@ -1,4 +1,4 @@
-/** The order and the nodes of runs that have to wait. */
+/** Tests the order in which queued runs start, and the nodes that run them. */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
@@ -30,14 +30,14 @@ test('an urgent run is the next to start, however many wait', async () => {
   expect(mesh.runs[1]?.task).toBe('urgent')
 })
 
-test('a run that waits behind a long one keeps its place, though its process had it already', async () => {
+test('a prefetched run that is stuck behind a long run keeps its queue position', async () => {
   const mesh: TestMesh = await meshOf({
     concurrency: 1,
     handlers: { work: ({ payload }: Run<string | null>) => mesh.sleep(payload ?? 1) },
   })
   const tasks = (prefix: string, count: number) =>
     Array.from({ length: count }, (_, i) => ({ id: `${prefix}${i}`, name: 'work' }))
-  // So it counts as quick, and is given many at a time.
+  // These runs make the handler look fast, so the worker prefetches many runs.
   await mesh.node.schedule(tasks('quick', 50))
   await mesh.advance('10s')
   await mesh.node.schedule([{ id: 'long', name: 'work', payload: '1h' }, ...tasks('first', 5)])

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { meshOf } from './meshes.ts'
 
-test('each node of the test kit is ready, alone and in a mesh, and again once enough are there', async () => {
+test('ready() resolves on standalone and mesh test nodes, and again when a quorum returns', async () => {
   const alone = await meshOf({ nodes: 1 })
   await alone.nodes[0]?.ready()
   const mesh = await meshOf({ nodes: 3 })

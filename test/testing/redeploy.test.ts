@@ -1,4 +1,7 @@
-/** Each instance of a program schedules its tasks at its start. Runs that are due by then start, whichever node is called or dies. */
+/**
+ * Each application instance schedules its tasks at startup. Pending runs must survive this, whichever node is called or
+ * crashes.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { TestMesh } from '../../testing/index.ts'
@@ -6,8 +9,8 @@ import { meshOf } from './meshes.ts'
 
 const RETRY = { kind: 'fixed', base: '10m', jitter: false } as const
 
-describe.each([0, 1, 2])('a new version that is scheduled at node %i', asked => {
-  test('leaves the retry of a night, also if the acting node dies right after', async () => {
+describe.each([0, 1, 2])('a new definition scheduled through node %i', asked => {
+  test('keeps a pending retry, even if the owner then crashes', async () => {
     let calls = 0
     const report = (): void => {
       if (calls++ === 0) throw new Error('the database is away')
@@ -28,7 +31,7 @@ describe.each([0, 1, 2])('a new version that is scheduled at node %i', asked => 
     expect(mesh.runs[1]?.node).not.toBe(acting)
   })
 
-  test('leaves what was missed while all were down', async () => {
+  test('keeps the occurrence that was missed while all nodes were down', async () => {
     const mesh = await meshOf({ nodes: 3 })
     const nightly = (payload: string): Promise<unknown> | undefined =>
       mesh.nodes[asked]?.schedule({ id: 'nightly', name: 'report', cron: '0 2 * * *', payload })

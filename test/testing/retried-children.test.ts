@@ -40,7 +40,7 @@ test('a child without steps can be retried with ignoreStepChanges', async () => 
 test.each<[string, (run: Run) => unknown]>([
   ['was compensated', run => run.step('reserve', () => 1, { undo: () => undefined })],
   ['has restarted', run => run.attempt === 2 && run.payload === undefined && run.restart(1)],
-])('the end of a child that %s names the retry', async (_, work) => {
+])('the outcome notice of a child that %s identifies the retry', async (_, work) => {
   const ended = vi.spyOn(Children.prototype, 'ended')
   await failedTwice(work)
   expect(ended.mock.calls.map(([, notice]) => typeof notice.retriedAs)).toEqual(['undefined', 'string'])

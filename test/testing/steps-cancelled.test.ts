@@ -1,4 +1,4 @@
-/** The clean-up of a cancelled run: its handler is entered once more, for `finally` and `undo`. */
+/** A cancelled run invokes its handler once more to run `finally` blocks and compensations. */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -27,31 +27,34 @@ test.each([
   [1, 'at-least-once'],
   [3, 'at-least-once'],
   [3, 'exactly-once'],
-])('a waiting run has its finally run, and its steps undone (%i nodes, %s)', async (nodes, guarantee) => {
-  const did: string[] = []
-  const ids = new Set<string>()
-  const work = async (run: Run) => {
-    ids.add(`${run.id} ${run.taskId} ${run.payload} ${run.tenant}`)
-    if (run.signal.aborted) did.push(run.signal.reason.message)
-    await book(run, did, 'car')
-    await book(run, did, 'room')
-    try {
-      await run.waitFor('go')
-    } finally {
-      await run.step('unlock', () => did.push('unlock'), { always: true })
+])(
+  'cancelling a waiting run executes its finally block and compensations (%i nodes, %s)',
+  async (nodes, guarantee) => {
+    const did: string[] = []
+    const ids = new Set<string>()
+    const work = async (run: Run) => {
+      ids.add(`${run.id} ${run.taskId} ${run.payload} ${run.tenant}`)
+      if (run.signal.aborted) did.push(run.signal.reason.message)
+      await book(run, did, 'car')
+      await book(run, did, 'room')
+      try {
+        await run.waitFor('go')
+      } finally {
+        await run.step('unlock', () => did.push('unlock'), { always: true })
+      }
     }
-  }
-  const mesh = await begun(work, { nodes, task: { guarantee, tenant: 'acme' } })
-  await mesh.node.cancel('a')
-  expect((await mesh.node.runs('a'))[0]?.state).toBe('cancelled')
-  await mesh.advance('5s')
-  expect(did).toEqual(['car', 'room', 'the run was cancelled', 'unlock', 'undo room 7', 'undo car 7'])
-  expect(ids.size).toBe(1)
-  expect(await Array.fromAsync(mesh.node.tasks())).toEqual([])
-  expect((await mesh.node.status()).counters.failed).toBe(0)
-})
+    const mesh = await begun(work, { nodes, task: { guarantee, tenant: 'acme' } })
+    await mesh.node.cancel('a')
+    expect((await mesh.node.runs('a'))[0]?.state).toBe('cancelled')
+    await mesh.advance('5s')
+    expect(did).toEqual(['car', 'room', 'the run was cancelled', 'unlock', 'undo room 7', 'undo car 7'])
+    expect(ids.size).toBe(1)
+    expect(await Array.fromAsync(mesh.node.tasks())).toEqual([])
+    expect((await mesh.node.status()).counters.failed).toBe(0)
+  },
+)
 
-test('a catch that was meant for a timeout ships nothing, and neither a loop nor a wait that nobody awaits does harm', async () => {
+test('cleanup starts no regular step despite a catch block, a loop and an unawaited wait', async () => {
   const did: string[] = []
   const mesh = await begun(async run => {
     await book(run, did, 'car')
@@ -66,21 +69,24 @@ test('a catch that was meant for a timeout ships nothing, and neither a loop nor
   expect(did).toEqual(['car', 'undo car 7'])
 })
 
-test.each([0, 1])('a step that ends after the cancel is undone too, behind %i others', async before => {
-  const did: string[] = []
-  const mesh = await begun(async (run, mesh) => {
-    if (before > 0) await book(run, did, 'car')
-    await book(run, did, 'room', () => mesh.sleep('10m'))
-    await book(run, did, 'flight')
-  })
-  await mesh.node.cancel('a')
-  await mesh.advance('8m')
-  expect(did).toHaveLength(before)
-  await mesh.advance('2m')
-  expect(did).toEqual(before > 0 ? ['car', 'room', 'undo room 7', 'undo car 7'] : ['room', 'undo room 7'])
-})
+test.each([0, 1])(
+  'a step that finishes after the cancel is compensated too (%i earlier steps)',
+  async before => {
+    const did: string[] = []
+    const mesh = await begun(async (run, mesh) => {
+      if (before > 0) await book(run, did, 'car')
+      await book(run, did, 'room', () => mesh.sleep('10m'))
+      await book(run, did, 'flight')
+    })
+    await mesh.node.cancel('a')
+    await mesh.advance('8m')
+    expect(did).toHaveLength(before)
+    await mesh.advance('2m')
+    expect(did).toEqual(before > 0 ? ['car', 'room', 'undo room 7', 'undo car 7'] : ['room', 'undo room 7'])
+  },
+)
 
-test('a handler that looks at its signal first has its steps undone all the same', async () => {
+test('steps are compensated even if the handler first checks its abort signal', async () => {
   const did: string[] = []
   const mesh = await begun(async run => {
     run.signal.throwIfAborted()
@@ -92,7 +98,7 @@ test('a handler that looks at its signal first has its steps undone all the same
   expect(did).toEqual(['car', 'undo car 7'])
 })
 
-test('it survives a crash, and the id is free for a new task meanwhile', async () => {
+test('cleanup survives a crash and does not block reuse of the task ID', async () => {
   const did: string[] = []
   const work = async (run: Run) => {
     await run.step('car', () => did.push(`car ${run.payload}`), {
@@ -110,7 +116,7 @@ test('it survives a crash, and the id is free for a new task meanwhile', async (
   expect(did).toEqual(['car to Rome', 'car to Oslo', 'undo to Rome'])
 })
 
-test('one that fails is a dead task, whose retry undoes the rest and does not go on with the run', async () => {
+test('a failed cleanup becomes a dead task whose retry only runs the remaining compensations', async () => {
   const did: string[] = []
   let isBroken = true
   const mesh = await begun(async run => {
@@ -134,7 +140,7 @@ test('one that fails is a dead task, whose retry undoes the rest and does not go
   expect(await Array.fromAsync(mesh.node.tasks())).toEqual([])
 })
 
-test('children that are cancelled with their parent clean up; an at-most-once run is not entered again', async () => {
+test('children cancelled with their parent clean up, but an at-most-once run is not replayed', async () => {
   const did: string[] = []
   const part = async (run: Run<string>) => {
     await book(run, did, run.payload)
@@ -170,7 +176,7 @@ test('a step is not tried again after the cancel', async () => {
 })
 
 test.each(['a wait', 'a step'])(
-  'a handler that looks at its signal has the finally run in which it stood at %s',
+  'a handler that checks its abort signal runs the finally block around %s',
   async where => {
     const did: string[] = []
     const mesh = await begun(async (run, mesh) => {
@@ -190,7 +196,7 @@ test.each(['a wait', 'a step'])(
   },
 )
 
-test('a handler that looks at its signal does not go on behind the step in which it was cancelled', async () => {
+test('a handler that checks its abort signal stops after the step in which it was cancelled', async () => {
   const did: string[] = []
   const mesh = await begun(async (run, mesh) => {
     run.signal.throwIfAborted()
@@ -203,7 +209,7 @@ test('a handler that looks at its signal does not go on behind the step in which
   expect(did).toEqual(['car', 'undo car 7'])
 })
 
-test('a loop that catches all errors has its finally run once', async () => {
+test('a loop that catches all errors runs its finally block once', async () => {
   const did: string[] = []
   const mesh = await begun(async run => {
     await book(run, did, 'car')

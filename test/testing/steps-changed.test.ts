@@ -1,4 +1,6 @@
-/** Handlers that change under their open runs: each step, wait and task is known by what it is, and keeps its own result. */
+/**
+ * When a handler changes during a run, each step, wait and child task is matched by identity and keeps its own result.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -13,7 +15,7 @@ const part = (payload: unknown, more?: Partial<TaskOptions>): TaskOptions => ({
   ...more,
 })
 
-/** A run that `before` has brought to a wait of hours, and that `after` goes on with. `made`: the tasks that were carried out. */
+/** Runs `before` until it suspends, then deploys `after`. `made` records the child tasks that ran. */
 async function changed(before: Work, after: Work, nodes = 1) {
   const made: unknown[] = []
   const handlers = {
@@ -35,7 +37,7 @@ async function changed(before: Work, after: Work, nodes = 1) {
   return { mesh, made, use, result: () => mesh.until(task.result(), { within: '9 days' }) }
 }
 
-describe('what stands before a wait that a run has begun', () => {
+describe('after steps are inserted before an active wait', () => {
   const waits: Record<string, Work> = {
     'a message': run => run.waitFor('go'),
     'a message in time': run => run.waitFor('go', { timeout: '2 days' }),
@@ -51,7 +53,7 @@ describe('what stands before a wait that a run has begun', () => {
         { retry: { kind: 'fixed', base: '3h', max: 2 } },
       ),
   }
-  test.each(Object.entries(waits))('%s goes on behind it', async (_, wait) => {
+  test.each(Object.entries(waits))('the wait for %s still completes', async (_, wait) => {
     const seen: unknown[] = []
     const { mesh, made, result } = await changed(wait, async run => {
       await run.sleep('1 day', { name: 'new' })
@@ -63,16 +65,16 @@ describe('what stands before a wait that a run has begun', () => {
     expect(await result()).toBe('sent')
     expect(made.length).toBeLessThan(2)
     expect(new Set(seen)).toEqual(new Set(['new']))
-    // It is entered when the first wait is over, which then has not to be waited for again.
+    // The handler is replayed when the original wait ends, and that wait is not repeated.
     expect((mesh.now - from) / 3_600_000).toBeLessThan(27)
     expect(mesh.ran('work').length).toBeLessThan(9)
   })
 })
 
-describe('tasks that a run waits for', () => {
+describe('after a deploy, child tasks', () => {
   const all = (run: Run, ...payloads: unknown[]) => run.all<unknown>(payloads.map(each => part(each)))
 
-  test('keep their results when others of the same handler come before them', async () => {
+  test('keep their results when tasks with the same handler are inserted before them', async () => {
     const seen: unknown[] = []
     const { made, result } = await changed(
       async run => {
@@ -89,7 +91,7 @@ describe('tasks that a run waits for', () => {
     expect(made).toEqual(['price', 'stock', 'tax'])
   })
 
-  test.each([1, 3])('may be more, fewer and in another order meanwhile (%i nodes)', async nodes => {
+  test.each([1, 3])('can be added, removed and reordered (%i nodes)', async nodes => {
     let entered = 0
     const [slow, never] = [{ hours: 2 }, { hours: 99 }]
     const { mesh, made, result } = await changed(
@@ -117,7 +119,7 @@ describe('tasks that a run waits for', () => {
     expect(made).toEqual([slow, slower])
   })
 
-  test('are known by a key, if they have one, whatever their payload', async () => {
+  test('are matched by key even if their payload changed', async () => {
     const keyed = (run: Run, to: string) =>
       run.all<unknown>([part(to, { key: 'parcel' }), part(to)], { added: true })
     const { made, result } = await changed(
@@ -131,7 +133,7 @@ describe('tasks that a run waits for', () => {
     expect(made).toEqual(['Ann', 'Ann', 'Bob'])
   })
 
-  test('are not begun again for a payload that is another one each time', async () => {
+  test('are not restarted if their payload differs on every replay', async () => {
     let clock = 0
     const work = async (run: Run) => {
       const first = await all(run, `${++clock}`, { hours: 1, clock })
@@ -143,7 +145,7 @@ describe('tasks that a run waits for', () => {
     expect(made).toHaveLength(2)
   })
 
-  test('of a named group are its own', async () => {
+  test('are not shared between named groups', async () => {
     const named = (run: Run, name: string) => run.all<unknown>([part('same')], { name })
     const { made, result } = await changed(
       async run => {
@@ -157,7 +159,7 @@ describe('tasks that a run waits for', () => {
   })
 })
 
-test('a wait with a name is told from others for the same message', async () => {
+test('named waits for the same message are kept separate', async () => {
   const { mesh, result } = await changed(
     async run => {
       const sales = await run.waitFor('yes', { name: 'sales' })

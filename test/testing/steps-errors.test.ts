@@ -1,11 +1,13 @@
-/** An error of a step or a child task is kept once its handler has gone on after it; one that ended the attempt is not. */
+/**
+ * A step or child task error is stored if the handler continues past it. An error that ends the attempt is not stored.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { meshOf } from './meshes.ts'
 
-describe('the next attempt tries again', () => {
+describe('the next attempt retries', () => {
   const both = async (run: Run, fails: () => void) => {
     const other = async () => {
       await run.step('other', () => sleep(20))
@@ -39,7 +41,7 @@ describe('the next attempt tries again', () => {
     await mesh.node.schedule({ id: 'a', name: 'work', retry: { kind: 'fixed', base: '10m', max: 3 } })
     for (let i = 0; i < 12; i++) {
       await mesh.advance('5m')
-      // Steps beside a handler that has failed go on in real time.
+      // Parallel steps of a failed handler continue in real time.
       await sleep(50)
     }
     expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed' }])
@@ -47,7 +49,7 @@ describe('the next attempt tries again', () => {
   })
 })
 
-test('an error that was caught stays what it was, though the attempt fails later', async () => {
+test('a caught step error is replayed unchanged in the next attempt', async () => {
   const seen: string[] = []
   let tries = 0
   const work = async (run: Run) => {
@@ -64,7 +66,7 @@ test('an error that was caught stays what it was, though the attempt fails later
   expect(seen).toEqual(['try 1', 'try 1'])
 })
 
-describe('a child task that was mended', () => {
+describe('after a failing child task is fixed', () => {
   const parts = ['frame', 'wheel', 'bell'].map(payload => ({ name: 'part', payload, retry: false as const }))
   const ways: Record<string, (run: Run) => Promise<unknown>> = {
     all: run => run.all<string>(parts),
@@ -78,30 +80,33 @@ describe('a child task that was mended', () => {
     },
   }
   describe.each(Object.entries(ways))('with `%s`', (_, way) => {
-    test.each(['an attempt', 'a retry of the parent', 'a retry of the child'])('goes on by %s', async by => {
-      let isBroken = true
-      const made: string[] = []
-      const part = (run: Run<string>) => {
-        if (run.payload === 'wheel' && isBroken) throw new Error('no wheels')
-        made.push(run.payload)
-        return run.payload
-      }
-      const mesh = await meshOf({ handlers: { part, bike: way } })
-      const max = by === 'an attempt' ? 2 : 1
-      await mesh.node.schedule({ id: 'a', name: 'bike', retry: { kind: 'fixed', base: '1h', max } })
-      await mesh.advance('10m')
-      isBroken = false
-      if (by === 'a retry of the child') {
-        const [child] = await Array.fromAsync(mesh.node.tasks({ name: 'part' }))
-        await mesh.node.retry(child?.id as string)
-        await mesh.advance('1m')
-        expect(made).toContain('wheel')
-      }
-      if (by === 'a retry of the parent') await mesh.node.retry('a')
-      await mesh.advance('2h')
-      const result = ['frame', 'wheel', 'bell']
-      expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', result }])
-      expect(made.toSorted()).toEqual(result.toSorted())
-    })
+    test.each(['an attempt', 'a retry of the parent', 'a retry of the child'])(
+      'the parent completes through %s',
+      async by => {
+        let isBroken = true
+        const made: string[] = []
+        const part = (run: Run<string>) => {
+          if (run.payload === 'wheel' && isBroken) throw new Error('no wheels')
+          made.push(run.payload)
+          return run.payload
+        }
+        const mesh = await meshOf({ handlers: { part, bike: way } })
+        const max = by === 'an attempt' ? 2 : 1
+        await mesh.node.schedule({ id: 'a', name: 'bike', retry: { kind: 'fixed', base: '1h', max } })
+        await mesh.advance('10m')
+        isBroken = false
+        if (by === 'a retry of the child') {
+          const [child] = await Array.fromAsync(mesh.node.tasks({ name: 'part' }))
+          await mesh.node.retry(child?.id as string)
+          await mesh.advance('1m')
+          expect(made).toContain('wheel')
+        }
+        if (by === 'a retry of the parent') await mesh.node.retry('a')
+        await mesh.advance('2h')
+        const result = ['frame', 'wheel', 'bell']
+        expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', result }])
+        expect(made.toSorted()).toEqual(result.toSorted())
+      },
+    )
   })
 })

@@ -1,4 +1,4 @@
-/** Faults that runs with steps had, by what their handlers saw. */
+/** Regression tests for workflow runs, based on what their handlers observe. */
 
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
@@ -32,7 +32,7 @@ test('messages keep their order over a restart', async () => {
 test.each([
   ['sleep first', (run: Run) => [run.sleep('1m').then(() => 'slept'), run.waitFor('late')]],
   ['wait first', (run: Run) => [run.waitFor('late'), run.sleep('1m').then(() => 'slept')]],
-])('a race ends as it did, whichever was asked for first: %s', async (_, both) => {
+])('a race has the same winner on replay: %s', async (_, both) => {
   const ends: unknown[] = []
   const work = async (run: Run): Promise<void> => {
     ends.push(await Promise.race(both(run)))
@@ -64,7 +64,7 @@ test('a sleep that has lost a race does not win it when it wakes the run', async
   expect(new Set(ends)).toEqual(new Set(['came']))
 })
 
-test('a step that has lost a race, and is done again, does not win it then', async () => {
+test('a step that lost a race does not win it when it is executed again', async () => {
   const ends: unknown[] = []
   const work = async (run: Run): Promise<void> => {
     const slow = run.step('slow', async () => {
@@ -81,7 +81,7 @@ test('a step that has lost a race, and is done again, does not win it then', asy
   expect(ends).toEqual(['quick', 'quick'])
 })
 
-test('whatever ends within one commit comes in the same order at each entry', async () => {
+test('results from one commit are delivered in the same order on every replay', async () => {
   const orders = new Map<string, string[]>()
   const work = async (run: Run<Array<[number, number]>>): Promise<void> => {
     const fails = async (ms: number): Promise<void> => {
@@ -114,7 +114,7 @@ test('whatever ends within one commit comes in the same order at each entry', as
   for (const [first, ...later] of orders.values()) expect(later).toEqual([first])
 })
 
-test('a step that waits for kept results to be given does not begin once its run is cancelled', async () => {
+test('a step that waits for the replay to finish does not start after a cancel', async () => {
   const begun: string[] = []
   const work = async (run: Run): Promise<void> => {
     const kept = Array.from({ length: 300 }, () => run.step('quick', () => undefined))
@@ -129,7 +129,7 @@ test('a step that waits for kept results to be given does not begin once its run
   expect(begun).toEqual([])
 })
 
-test('a check lets no sleep win a race that it has lost', async () => {
+test('a replay check preserves the winner of a race against a sleep', async () => {
   const work = async (run: Run): Promise<void> => {
     const first = await Promise.race([run.sleep('1h'), run.waitFor('paid').then(() => 'paid')])
     if (first !== 'paid') throw new Error('too late')
@@ -143,7 +143,7 @@ test('a check lets no sleep win a race that it has lost', async () => {
   expect(await mesh.check({ work })).toMatchObject({ runs: 1, goOn: 1, findings: [] })
 })
 
-test('a step that follows a timeout is not another one after a crash, though the message has come', async () => {
+test('a timed-out wait stays timed out after a crash, even if the message has arrived', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const [worker, other] = [mesh.nodes[0], mesh.nodes[1]]
   const begun: string[] = []
@@ -168,7 +168,7 @@ test('a step that follows a timeout is not another one after a crash, though the
   expect(await other?.runs('a')).toMatchObject([{ state: 'completed', result: 'TIMEOUT' }])
 })
 
-test('a run that is cancelled in a step begins no further one, and gives its place back', async () => {
+test('a run cancelled during a step starts no further step and frees its slot', async () => {
   const did: string[] = []
   const mesh = await meshOf()
   const work = async (run: Run): Promise<void> => {
@@ -187,7 +187,7 @@ test('a run that is cancelled in a step begins no further one, and gives its pla
   expect(did).toEqual(['a one', 'b one', 'b two'])
 })
 
-test('a run that only sleeps keeps no more than it can, and is told', async () => {
+test('an endless loop of sleeps fails with TOO_MANY', async () => {
   const mesh = await meshOf({
     handlers: {
       work: async (run: Run) => {
@@ -201,7 +201,7 @@ test('a run that only sleeps keeps no more than it can, and is told', async () =
   expect(mesh.runs).toHaveLength(1)
 })
 
-test('a run that was restarted beyond a cut goes on from there, also where an attempt of before is still in a step', async () => {
+test('a restart() during a partition wins over an older attempt that is still in a step', async () => {
   const begun: unknown[] = []
   const work = async (run: Run): Promise<unknown> => {
     begun.push(run.payload)
@@ -223,7 +223,7 @@ test('a run that was restarted beyond a cut goes on from there, also where an at
   expect(await mesh.until(task.result(), { within: '2h' })).toBe('again')
 })
 
-test('the end of a child is not lost at an owner that has just come back from a cut', async () => {
+test('a child result is not lost on an owner that just recovered from a partition', async () => {
   const part = (run: Run<number>) => mesh.sleep(run.payload)
   const work = (run: Run) => run.all([{ name: 'part', payload: run.payload }])
   const mesh = await meshOf({ nodes: 3, handlers: { part, work } })

@@ -1,4 +1,7 @@
-/** A handler that does not fit what a run has done: the run is held before the effect, is told of, and goes on. */
+/**
+ * A run is held (blocked) if its handler does not match its stored steps. The run stops before any side effect, is
+ * reported, and can resume.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -8,7 +11,7 @@ import { meshOf } from './meshes.ts'
 
 type Work = (run: Run) => unknown
 
-/** A run that `before` has brought to a sleep of an hour. */
+/** Starts a run with the handler `before` and lets it suspend. */
 async function deployed(before: Work, { nodes = 1, task = {} as Partial<TaskOptions> } = {}) {
   const mesh = await meshOf({ nodes, handlers: { part: (run: Run) => run.payload } })
   const use = (work: Work, version = 1) => {
@@ -30,45 +33,48 @@ const order =
   }
 
 describe('a renamed step', () => {
-  test.each([1, 3])('holds the run before it, and says so everywhere (%i nodes)', async nodes => {
-    const did: string[] = []
-    const { mesh, use, last } = await deployed(order(did, 'charge'), {
-      nodes,
-      task: { retry: false, timeout: '90m' },
-    })
-    const events: unknown[] = []
-    for (const node of mesh.nodes) node.on('held', event => events.push(event))
-    use(order(did, 'charge card'))
-    await mesh.advance('3h')
-    const text = renameText('charge card', 'charge')
-    expect(await last()).toMatchObject({
-      ...{ state: 'waiting', attempt: 1, held: { why: 'step', at: 'charge card', left: ['charge'], text } },
-      steps: [{ name: 'charge', unasked: true }],
-    })
-    expect((await mesh.node.explain('a')).reasons[0]).toMatchObject({
-      code: 'held',
-      text: expect.stringContaining(text),
-    })
-    for (const node of mesh.nodes)
-      expect((await node.status()).held).toMatchObject([{ name: 'work', count: 1, task: 'a', text }])
-    expect(events).toMatchObject([{ task: 'a', name: 'work', text }])
-    // Looks at it do not enter the handler that it is held with.
-    expect(mesh.ran('work')).toHaveLength(2)
+  test.each([1, 3])(
+    'blocks the run, which runs(), explain(), status() and events report (%i nodes)',
+    async nodes => {
+      const did: string[] = []
+      const { mesh, use, last } = await deployed(order(did, 'charge'), {
+        nodes,
+        task: { retry: false, timeout: '90m' },
+      })
+      const events: unknown[] = []
+      for (const node of mesh.nodes) node.on('held', event => events.push(event))
+      use(order(did, 'charge card'))
+      await mesh.advance('3h')
+      const text = renameText('charge card', 'charge')
+      expect(await last()).toMatchObject({
+        ...{ state: 'waiting', attempt: 1, held: { why: 'step', at: 'charge card', left: ['charge'], text } },
+        steps: [{ name: 'charge', unasked: true }],
+      })
+      expect((await mesh.node.explain('a')).reasons[0]).toMatchObject({
+        code: 'held',
+        text: expect.stringContaining(text),
+      })
+      for (const node of mesh.nodes)
+        expect((await node.status()).held).toMatchObject([{ name: 'work', count: 1, task: 'a', text }])
+      expect(events).toMatchObject([{ task: 'a', name: 'work', text }])
+      // Periodic rechecks do not invoke the handler that blocked the run.
+      expect(mesh.ran('work')).toHaveLength(2)
 
-    use(order(did, 'charge card', { was: 'charge' }))
-    await mesh.advance('5s')
-    expect(await last()).toMatchObject({ state: 'completed', attempt: 1, result: 1 })
-    expect(did).toEqual(['charge'])
-    expect((await mesh.node.status()).held).toEqual([])
-  })
+      use(order(did, 'charge card', { was: 'charge' }))
+      await mesh.advance('5s')
+      expect(await last()).toMatchObject({ state: 'completed', attempt: 1, result: 1 })
+      expect(did).toEqual(['charge'])
+      expect((await mesh.node.status()).held).toEqual([])
+    },
+  )
 
-  test('is listed as held, and can be retried, also while a worker looks at it', async () => {
+  test('leaves the run listed as held and retryable during a recheck', async () => {
     const did: string[] = []
     const { mesh, last } = await deployed(order(did, 'charge'))
     const work = (run: Run) => (run.taskId === 'a' ? order(did, 'charge card')(run) : mesh.sleep('10s'))
     mesh.node.handle('work', work, { concurrency: 1 })
     await mesh.advance('3545s')
-    // The look waits for the place that this one has.
+    // The recheck waits for the slot that this run occupies.
     await mesh.node.schedule({ id: 'b', name: 'work' })
     await mesh.advance('8s')
     expect(await last()).toMatchObject({ held: { at: 'charge card' } })
@@ -78,7 +84,7 @@ describe('a renamed step', () => {
     expect([(await last())?.state, did]).toEqual(['completed', ['charge', 'charge card']])
   })
 
-  test('goes on by itself after a restart with the former handler', async () => {
+  test('stops blocking the run after a rollback to the previous handler', async () => {
     const did: string[] = []
     const { mesh, use, last } = await deployed(order(did, 'charge'))
     use(order(did, 'charge card'))
@@ -90,7 +96,7 @@ describe('a renamed step', () => {
     expect([(await last())?.state, did]).toEqual(['completed', ['charge']])
   })
 
-  test('is done if a person says so, and a later rename is held again', async () => {
+  test('executes after a retry with asItIs, and a later rename blocks the run again', async () => {
     const did: string[] = []
     const work = (first: string) => async (run: Run) => {
       await order(did, first)(run)
@@ -112,7 +118,7 @@ describe('a renamed step', () => {
     expect((await last())?.held?.text).toBe(renameText('pay', 'charge card'))
   })
 
-  test('in a loop has the results of its former name, and new runs have their own', async () => {
+  test('in a loop reuses the results of its former name, while new runs get their own', async () => {
     let made = 0
     const loop =
       (name: string, options = {}) =>
@@ -152,7 +158,7 @@ describe('a renamed step', () => {
       run => (run.taskId === 'a' ? run.step('charge card', () => 1) : run.step('charge', () => 1)),
     ],
     ['a pattern that fits both', run => run.step(`charge${run.taskId === 'a' ? ' card' : ''}`, () => 1)],
-  ])('is held though its former name stands in %s', async (_, after) => {
+  ])('blocks the run even if its former name appears in %s', async (_, after) => {
     const { mesh, use, last } = await deployed(order([], 'charge'))
     use(after)
     await mesh.advance('2h')
@@ -160,8 +166,8 @@ describe('a renamed step', () => {
   })
 })
 
-describe('a step that is put before kept ones', () => {
-  test('begins if the handler names them further on, also in a loop', async () => {
+describe('a step inserted before stored steps', () => {
+  test('executes if the handler calls the stored steps later, even in a loop', async () => {
     const did: string[] = []
     const { mesh, use, last } = await deployed(async run => {
       for (const i of [1, 2]) await run.step(`item ${i}`, () => did.push(`item ${i}`))
@@ -181,7 +187,7 @@ describe('a step that is put before kept ones', () => {
   test.each([
     [false, 'waiting', ['charge']],
     [true, 'completed', ['charge', 'look']],
-  ])('before those of a helper, with added: %s, leaves the run %s', async (added, state, done) => {
+  ])('of a helper function, with added: %s, leaves the run %s', async (added, state, done) => {
     const did: string[] = []
     const { mesh, use, last } = await deployed(order(did, 'charge'))
     use(async run => {
@@ -193,7 +199,7 @@ describe('a step that is put before kept ones', () => {
   })
 })
 
-test('a handler that ends without a kept step is held while it has attempts, and completes as it is', async () => {
+test('a run whose handler omits a stored step is blocked until a retry with asItIs', async () => {
   const did: string[] = []
   const { mesh, use, last } = await deployed(order(did, 'charge'))
   use(run => run.sleep('1h'))
@@ -207,7 +213,7 @@ test('a handler that ends without a kept step is held while it has attempts, and
   expect([(await last())?.state, did]).toEqual(['completed', ['charge']])
 })
 
-test('a wait for a message that was received under another name is held, and `was` finds it', async () => {
+test('renaming a received message blocks the run until `was` is set', async () => {
   const asks =
     (name: string, options = {}) =>
     async (run: Run) => {
@@ -226,18 +232,15 @@ test('a wait for a message that was received under another name is held, and `wa
   expect((await last())?.result).toBe('by Ann')
 })
 
-test.each(['approved', 'ok'])(
-  'a run that waits for a message that is renamed gets one named %s',
-  async name => {
-    const { mesh, use, last } = await deployed(run => run.waitFor('ok'))
-    use(run => run.waitFor('approved', { was: 'ok' }))
-    await mesh.node.send('a', name, 'by Ann')
-    await mesh.advance('1m')
-    expect((await last())?.result).toBe('by Ann')
-  },
-)
+test.each(['approved', 'ok'])('a renamed wait accepts a message named %s', async name => {
+  const { mesh, use, last } = await deployed(run => run.waitFor('ok'))
+  use(run => run.waitFor('approved', { was: 'ok' }))
+  await mesh.node.send('a', name, 'by Ann')
+  await mesh.advance('1m')
+  expect((await last())?.result).toBe('by Ann')
+})
 
-test('a loop whose message is renamed has the timeout of its open wait once', async () => {
+test('renaming a wait in a loop does not restart its timeout', async () => {
   const loop = (name: string, options: object) => async (run: Run) => {
     for (let n = 0; n < 3; n++) await run.waitFor(name, { timeout: '1h', ...options }).catch(() => undefined)
   }
@@ -249,7 +252,7 @@ test('a loop whose message is renamed has the timeout of its open wait once', as
   expect((await last())?.state).toBe('completed')
 })
 
-test('a step that was done beside an error is held if the deploy that mends this renames it', async () => {
+test('renaming a step that completed after a failed step blocks the run', async () => {
   const did: string[] = []
   const fails = () => Promise.reject(new Error('no mail'))
   const { mesh, use, last } = await deployed(
@@ -266,7 +269,7 @@ test('a step that was done beside an error is held if the deploy that mends this
   expect([(await last())?.held?.at, did]).toEqual(['charge card', ['charge']])
 })
 
-test('child tasks whose payloads a deploy has changed are not run once more', async () => {
+test('changed child task payloads block the run instead of rerunning the children', async () => {
   const ships = (more: object) => async (run: Run) => {
     await run.all(['tea', 'cups'].map(item => ({ name: 'part', payload: { item, ...more } })))
     await run.sleep('1h')
@@ -280,8 +283,8 @@ test('child tasks whose payloads a deploy has changed are not run once more', as
   expect([(await last())?.state, mesh.ran('part').length]).toEqual(['completed', 4])
 })
 
-describe('an unchanged handler is not held', () => {
-  test('where a quick branch was cut off in its step, and a slow one had done its own', async () => {
+describe('an unchanged handler is not blocked', () => {
+  test('if an earlier branch was interrupted in its step after a later branch completed', async () => {
     const mesh = await meshOf()
     const did: string[] = []
     const branch = async (run: Run, name: string, before: string, within: string) => {
@@ -304,7 +307,7 @@ describe('an unchanged handler is not held', () => {
     ['a step', run => run.step('complain', () => 1)],
     ['a child task', run => run.all([{ name: 'part' }])],
     ['a step and a sleep', run => run.step('complain', () => 1).then(() => run.sleep('10s'))],
-  ])('where it has thrown an error again after %s, and the next attempt has none', async (_, complain) => {
+  ])('if it rethrew an error after %s and the next attempt succeeds', async (_, complain) => {
     const { mesh, last } = await deployed(async run => {
       try {
         await run.step('charge', () => {
@@ -320,7 +323,7 @@ describe('an unchanged handler is not held', () => {
     expect(await last()).toMatchObject({ state: 'completed', attempt: 3, result: 'shipped' })
   })
 
-  test('where a branch has caught an error after another one had failed the attempt', async () => {
+  test('if one branch caught an error after another branch failed the attempt', async () => {
     const mesh = await meshOf()
     const work = (run: Run) => {
       const step = (name: string, time: string, fails = false) =>
@@ -338,13 +341,13 @@ describe('an unchanged handler is not held', () => {
   })
 })
 
-describe('a run that a later version began', () => {
+describe('a run started by a newer handler version', () => {
   const tour = async (run: Run) => {
     await run.sleep('1h')
     return run.version
   }
 
-  test('waits for that version, or for a person', async () => {
+  test('waits for that version or for a manual retry', async () => {
     const { mesh, use, last } = await deployed(tour)
     use(tour, 2)
     await mesh.node.schedule(['b', 'c'].map(id => ({ id, name: 'work' })))
@@ -359,7 +362,7 @@ describe('a run that a later version began', () => {
     expect((await mesh.until(mesh.node.result('c'), { within: '1m' })).result).toBe(2)
   })
 
-  test('goes to the instance that has it', async () => {
+  test('is routed to the node with that version', async () => {
     const mesh = await meshOf({ nodes: 3 })
     mesh.nodes[2]?.handle('work', tour, { version: 2 })
     await mesh.node.schedule(Array.from({ length: 12 }, (_, i) => ({ id: `t${i}`, name: 'work' })))
@@ -370,7 +373,7 @@ describe('a run that a later version began', () => {
   })
 })
 
-test('crashes under a run that gets further set nothing aside; those at one step do, and undo nothing', async () => {
+test('only repeated crashes in the same step fail a run as poison, without compensation', async () => {
   const did: string[] = []
   const work = async (run: Run) => {
     await run.step('charge', () => did.push('charge'), { undo: () => did.push('refund') })
@@ -393,7 +396,7 @@ test('crashes under a run that gets further set nothing aside; those at one step
   expect([(await mesh.node.runs('a'))[0]?.error?.name, did]).toEqual(['SetAside', ['charge']])
 })
 
-test('a check tells once of handlers that share a renamed step', async () => {
+test('a replay check summarises a rename that affects several handlers once', async () => {
   const handlers = (name: string) => ({ shop: order([], name), stall: order([], name) })
   const mesh = await meshOf({ handlers: handlers('charge') })
   await mesh.node.schedule([{ name: 'shop' }, { name: 'stall' }])

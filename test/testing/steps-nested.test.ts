@@ -1,4 +1,4 @@
-/** What a step does beside its result: it begins no other step, its tasks come with it, and its tries count on. */
+/** Tests nested calls inside a step, the tasks that a step schedules, and step retries. */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -9,7 +9,7 @@ test.each<[string, (run: Run) => Promise<unknown>]>([
   ['a step with retries', run => run.step('inner', () => 'done', { retry: 3 })],
   ['a wait', run => run.waitFor('x')],
   ['a group', run => run.all([{ name: 'child' }])],
-])('%s within a step is refused when it begins, also behind an await', async (_, inner) => {
+])('%s inside a step is rejected, even after an await', async (_, inner) => {
   const done: unknown[] = []
   const work = async (run: Run) => {
     await run.step('before', () => 'done')
@@ -27,7 +27,7 @@ test.each<[string, (run: Run) => Promise<unknown>]>([
   expect(done).toEqual([])
 })
 
-test('steps that a function of an earlier step has set off are no part of it', async () => {
+test('a step started by a callback of a finished step does not count as nested', async () => {
   const work = async (run: Run) => {
     let later: Promise<string> | undefined
     await run.step('first', () => {
@@ -41,7 +41,7 @@ test('steps that a function of an earlier step has set off are no part of it', a
 })
 
 test.each([1, 3])(
-  'tasks that a step schedules come once, and none of a try that failed (%i nodes)',
+  'tasks scheduled in a step are created once, and not by failed step attempts (%i nodes)',
   async nodes => {
     const came: unknown[] = []
     const work = async (run: Run) => {
@@ -70,7 +70,7 @@ test.each([1, 3])(
   },
 )
 
-test.each(['300ms', '10m'])('the tries of a step, %s apart, count on after a crash', async base => {
+test.each(['300ms', '10m'])('the attempt count of a step with a %s backoff survives a crash', async base => {
   const tries: number[] = []
   const work = (run: Run) =>
     run.step(
@@ -93,7 +93,7 @@ test.each(['300ms', '10m'])('the tries of a step, %s apart, count on after a cra
   expect(await mesh.node.runs('a')).toMatchObject([{ state: 'failed' }])
 })
 
-test('a run keeps no place of its handler between two tries', async () => {
+test('a run frees its handler slot during step backoff', async () => {
   const order = (run: Run) =>
     run.step(
       'pay',
@@ -110,7 +110,7 @@ test('a run keeps no place of its handler between two tries', async () => {
   expect(await mesh.node.runs(other.id)).toMatchObject([{ state: 'completed' }])
 })
 
-test('a sleep within a step is not taken for one behind it', async () => {
+test('a sleep inside a step is not confused with a later sleep', async () => {
   const work = async (run: Run) => {
     await run.step('poll', () => run.sleep('100ms'))
     await run.sleep('1h')

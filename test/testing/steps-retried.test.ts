@@ -1,4 +1,4 @@
-/** Retries by hand of runs with steps: from a step on, with another payload, and of a parent with its child. */
+/** Tests manual workflow retries: from a given step, with a new payload, and for parents with children. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -26,28 +26,35 @@ async function failed(nodes = 1) {
   return { mesh, did, keys }
 }
 
-test('a corrected payload goes on behind what is done', async () => {
+test('a retry with a corrected payload resumes after the completed steps', async () => {
   const { mesh, did } = await failed()
   const run = await mesh.node.retry('a', { merge: { to: 'Rome' } })
   expect((await mesh.until(mesh.node.result(run))).result).toEqual(['stock', 'Ann', 'Rome'])
   expect(did).toEqual(['price', 'stock', 'charge', 'parcel'])
 })
 
-test.each([1, 3])('from a step on all is done again, as the dry run has said (%i nodes)', async nodes => {
-  const { mesh, did, keys } = await failed(nodes)
-  expect(await mesh.node.retry('a', { from: 'charge', dryRun: true })).toMatchObject({
-    kept: ['price', 'all'],
-    again: ['charge', 'ok', 'all#2'],
-  })
-  expect((await mesh.node.task('a'))?.state).toBe('dead')
-  await mesh.node.retry('a', { from: 'charge', payload: { to: 'Rome' } })
-  // The message that it had received is there again.
-  expect((await mesh.until(mesh.node.result('a'), { within: '1m' })).result).toEqual(['stock', 'Ann', 'Rome'])
-  expect(did).toEqual(['price', 'stock', 'charge', 'parcel', 'charge', 'parcel'])
-  expect(keys.size).toBe(3)
-})
+test.each([1, 3])(
+  'a retry from a step repeats it and all later steps, as the dry run predicts (%i nodes)',
+  async nodes => {
+    const { mesh, did, keys } = await failed(nodes)
+    expect(await mesh.node.retry('a', { from: 'charge', dryRun: true })).toMatchObject({
+      kept: ['price', 'all'],
+      again: ['charge', 'ok', 'all#2'],
+    })
+    expect((await mesh.node.task('a'))?.state).toBe('dead')
+    await mesh.node.retry('a', { from: 'charge', payload: { to: 'Rome' } })
+    // The run receives the same message again.
+    expect((await mesh.until(mesh.node.result('a'), { within: '1m' })).result).toEqual([
+      'stock',
+      'Ann',
+      'Rome',
+    ])
+    expect(did).toEqual(['price', 'stock', 'charge', 'parcel', 'charge', 'parcel'])
+    expect(keys.size).toBe(3)
+  },
+)
 
-test('what can not be done is refused, and changes nothing', async () => {
+test('an invalid retry is rejected and changes nothing', async () => {
   const { mesh } = await failed()
   for (const dryRun of [true, undefined])
     await expect(mesh.node.retry('a', { from: 'chrage', dryRun } as never)).rejects.toThrow(
@@ -58,14 +65,14 @@ test('what can not be done is refused, and changes nothing', async () => {
   expect((await mesh.node.task('a'))?.state).toBe('dead')
 })
 
-describe.each([1, 3])('a child that has failed behind a step of its own (%i nodes)', nodes => {
+describe.each([1, 3])('a child that failed after completing a step (%i nodes)', nodes => {
   const ways: Record<string, readonly string[]> = {
     'the parent': ['parent'],
     'the child': ['child'],
     'both at once': ['parent', 'child'],
     'both, the child first': ['child', 'parent'],
   }
-  test.each(Object.entries(ways))('is done once after a retry of %s', async (_, retried) => {
+  test.each(Object.entries(ways))('executes each step once after a retry of %s', async (_, retried) => {
     const did: string[] = []
     let isBroken = true
     const part = async (run: Run<string>) => {
@@ -91,7 +98,7 @@ describe.each([1, 3])('a child that has failed behind a step of its own (%i node
   })
 })
 
-test('a failed child that somebody has removed is begun anew', async () => {
+test('retrying a parent recreates a failed child that was removed', async () => {
   let isBroken = true
   const part = () => {
     if (isBroken) throw new Error('no wheels')
@@ -108,7 +115,7 @@ test('a failed child that somebody has removed is begun anew', async () => {
   expect((await mesh.until(mesh.node.result('a'), { within: '1m' })).result).toEqual(['wheel'])
 })
 
-test('a failed run of a recurring task is retried behind its steps', async () => {
+test('retrying a run of a recurring task keeps its completed steps', async () => {
   const did: number[] = []
   let isBroken = true
   const work = async (run: Run) => {
@@ -124,7 +131,7 @@ test('a failed run of a recurring task is retried behind its steps', async () =>
   expect([(await mesh.node.runs(run))[0]?.state, did.length]).toEqual(['completed', new Set(did).size])
 })
 
-test('a retry from an earlier step than the last time has the messages again, in their order', async () => {
+test('repeated retries from different steps redeliver messages in order', async () => {
   const got: unknown[] = []
   const work = async (run: Run) => {
     await run.step('price', () => 1)
@@ -143,7 +150,7 @@ test('a retry from an earlier step than the last time has the messages again, in
   expect(got).toEqual(Array(4).fill([1, 2]))
 })
 
-describe.each([1, 3])('a parent that has failed while children were open (%i nodes)', nodes => {
+describe.each([1, 3])('a parent that failed with unfinished children (%i nodes)', nodes => {
   test.each([
     [false, ['frame', 'wheel', 'wheel']],
     [true, ['frame', 'wheel']],
@@ -173,7 +180,7 @@ describe.each([1, 3])('a parent that has failed while children were open (%i nod
 })
 
 test.each([false, true])(
-  'the end of a child from before a restart is not taken for that of a later one (detached: %s)',
+  'a child result from before restart() is not attributed to a later child (detached: %s)',
   async detached => {
     const part = async (run: Run<string>) => {
       await run.sleep('1h')
@@ -193,7 +200,7 @@ test.each([false, true])(
   },
 )
 
-test('steps that a broken handler could not undo are told of, and stay done for a retry', async () => {
+test('steps that a broken handler could not compensate are reported and stay completed on retry', async () => {
   const did: string[] = []
   let isBroken = false
   const work = async (run: Run) => {
@@ -215,7 +222,7 @@ test('steps that a broken handler could not undo are told of, and stay done for 
   expect(failed?.error?.message).toMatch(/^no such table; step "charge" could not be undone/)
 })
 
-test('a failure of a child that was caught stays, though the child was mended before that was kept', async () => {
+test('a caught child failure is replayed even if the child succeeds before the failure is stored', async () => {
   let isBroken = true
   const part = () => {
     if (isBroken) throw new Error('no wheels')

@@ -1,4 +1,7 @@
-/** Runs that keep much: large results lie beside them in pieces, which come back whole and go with the run. */
+/**
+ * Large step results are stored outside their run in chunks. The chunks are reassembled on replay and deleted with the
+ * run.
+ */
 
 import { expect, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -20,7 +23,7 @@ async function left({ node }: TestMesh, ids: readonly string[]): Promise<number>
 }
 
 test.each([1, 3])(
-  'an agent of 300 steps with 100 KB each goes on after a crash, and leaves nothing (%i nodes)',
+  'a run with 300 steps of 100 KB resumes after a crash and leaves no chunks (%i nodes)',
   async nodes => {
     let calls = 0
     const agent = async (run: Run) => {
@@ -44,7 +47,7 @@ test.each([1, 3])(
     await mesh.advance('1m')
     const pages = await Promise.all(decoded.mock.results.map(({ value }) => value))
     decoded.mockRestore()
-    // The copy reads each piece a few times, not once for each of the others.
+    // The range transfer reads each chunk a few times, so its cost is not quadratic.
     expect(pages.reduce((sum, { heads }) => sum + heads.length, 0)).toBeLessThan(10 * 200)
     await mesh.node.send('a', 'go')
     await mesh.advance('1m')
@@ -61,7 +64,7 @@ test.each([1, 3])(
   },
 )
 
-test('a step keeps 4 MiB, a run 64, and more is refused for good', async () => {
+test('exceeding 4 MiB per step or 64 MiB per run fails the run permanently', async () => {
   const most = 4 * 1024 * 1024 - 2
   const work = async (run: Run<number>) => {
     for (;;) await run.step('load', () => 'x'.repeat(run.payload))
@@ -72,7 +75,7 @@ test('a step keeps 4 MiB, a run 64, and more is refused for good', async () => {
   const [[full], [large]] = await Promise.all([mesh.node.runs('t0'), mesh.node.runs('t1')])
   expect([full?.error?.code, full?.steps?.length, full?.attempt]).toEqual(['TOO_MANY', 16, 1])
   expect([large?.error?.code, large?.attempt]).toEqual(['INVALID', 1])
-  // They are kept for a retry, and go with the task.
+  // The chunks are kept for a retry and deleted with the task.
   const pieces = await piecesOf(mesh)
   expect(await left(mesh, pieces)).toBe(16 * 22)
   await mesh.node.cancel('t0')
@@ -80,7 +83,7 @@ test('a step keeps 4 MiB, a run 64, and more is refused for good', async () => {
   expect(await left(mesh, pieces)).toBe(0)
 })
 
-test('messages and results of children lie in pieces too, and over a restart only what is not received stays', async () => {
+test('messages and child results are chunked, and restart() keeps only unreceived messages', async () => {
   const work = async (run: Run) => {
     if (run.payload === undefined) {
       const parts = await run.all<string>(
@@ -106,7 +109,7 @@ test('messages and results of children lie in pieces too, and over a restart onl
   expect((await mesh.until(mesh.node.result('a'))).result).toEqual([[true, true], true])
 })
 
-test('the undo of a cancelled run gets a result that lies in pieces', async () => {
+test('the compensation of a cancelled run receives a chunked result', async () => {
   const undone: boolean[] = []
   const work = async (run: Run) => {
     await run.step('load', () => textOf(1, 500_000), {
@@ -123,7 +126,7 @@ test('the undo of a cancelled run gets a result that lies in pieces', async () =
   expect([undone, pieces.length, await left(mesh, pieces)]).toEqual([[true], 3, 0])
 })
 
-test('an exported run is held until its pieces have come, and has its steps after a crash', async () => {
+test('an imported run is blocked until its chunks arrive, and keeps its steps after a crash', async () => {
   let calls = 0
   const work = async (run: Run) => {
     const text = await run.step('load', () => ++calls && textOf(1, 500_000))
@@ -145,7 +148,7 @@ test('an exported run is held until its pieces have come, and has its steps afte
   expect([(await to.until(to.node.result('a'), { within: '5m' })).result, calls]).toEqual([true, 1])
 })
 
-test('a step or a message does not cost a look at all others', async () => {
+test('adding a step or message does not scan all stored steps', async () => {
   const work = async (run: Run) => {
     await run.sleep('1h')
     let sum = 0
@@ -168,7 +171,7 @@ test('a step or a message does not cost a look at all others', async () => {
   expect(counts[1]).toBe(1)
 })
 
-test('a message in pieces that a cancelled run had not received goes with it', async () => {
+test('cancelling a run deletes the chunks of its unreceived messages', async () => {
   const mesh = await meshOf({ handlers: { work: (run: Run) => run.sleep('1h') } })
   await mesh.node.schedule({ id: 'a', name: 'work' })
   await mesh.advance('1m')
@@ -179,33 +182,30 @@ test('a message in pieces that a cancelled run had not received goes with it', a
   expect([pieces.length, await left(mesh, pieces)]).toEqual([2, 0])
 })
 
-test.each([1, 3])(
-  'the pieces of a clean-up stay when the cancelled task is forgotten (%i nodes)',
-  async nodes => {
-    const undone: number[] = []
-    let isBroken = true
-    const undo = (text: string) => {
-      if (isBroken) throw new Error('not now')
-      undone.push(text.length)
-    }
-    const work = async (run: Run) => {
-      await run.step('load', () => textOf(1, 500_000), { undo })
-      await run.sleep('1h')
-    }
-    const mesh = await meshOf({ nodes, handlers: { work } })
-    const task = await mesh.node.schedule({ key: 'a', keyTtl: '1m', name: 'work' })
-    await mesh.advance('1m')
-    const pieces = await piecesOf(mesh)
-    await mesh.node.cancel((await mesh.node.runs(task.id))[0]?.id as string)
-    await mesh.advance('2h')
-    isBroken = false
-    for await (const { id } of mesh.node.tasks({ state: 'dead' })) await mesh.node.retry(id)
-    await mesh.advance('1m')
-    expect([undone, await left(mesh, pieces)]).toEqual([[500_000], 0])
-  },
-)
+test.each([1, 3])('the chunks that a cleanup needs outlive the cancelled task (%i nodes)', async nodes => {
+  const undone: number[] = []
+  let isBroken = true
+  const undo = (text: string) => {
+    if (isBroken) throw new Error('not now')
+    undone.push(text.length)
+  }
+  const work = async (run: Run) => {
+    await run.step('load', () => textOf(1, 500_000), { undo })
+    await run.sleep('1h')
+  }
+  const mesh = await meshOf({ nodes, handlers: { work } })
+  const task = await mesh.node.schedule({ key: 'a', keyTtl: '1m', name: 'work' })
+  await mesh.advance('1m')
+  const pieces = await piecesOf(mesh)
+  await mesh.node.cancel((await mesh.node.runs(task.id))[0]?.id as string)
+  await mesh.advance('2h')
+  isBroken = false
+  for await (const { id } of mesh.node.tasks({ state: 'dead' })) await mesh.node.retry(id)
+  await mesh.advance('1m')
+  expect([undone, await left(mesh, pieces)]).toEqual([[500_000], 0])
+})
 
-test('a run receives at once as many messages as it can keep', async () => {
+test('a run can receive a message backlog close to its storage limit', async () => {
   const work = async (run: Run) => {
     await run.sleep('1h')
     let length = 0
@@ -219,7 +219,7 @@ test('a run receives at once as many messages as it can keep', async () => {
   expect((await mesh.until(mesh.node.result('a'), { within: '2h' })).result).toBe(250 * 250_000)
 })
 
-test('a run that has kept much is not entered again for each message of a stream', async () => {
+test('a run with many stored steps is not replayed for each message of a stream', async () => {
   let entries = 0
   const work = async (run: Run) => {
     entries++
@@ -241,7 +241,7 @@ test('a run that has kept much is not entered again for each message of a stream
   expect(entries).toBeLessThan(300)
 })
 
-test('a run whose room is full of messages can receive them', async () => {
+test('a run at its storage limit can still receive stored messages', async () => {
   const lack = vi.spyOn(Steps.prototype, 'lack')
   const mesh = await meshOf({
     handlers: { work: (run: Run) => run.sleep('1h').then(() => run.waitFor('note')) },

@@ -1,4 +1,4 @@
-/** A stored sleep or wait answers only for its own call, and its arguments are not validated again. */
+/** A stored sleep or wait matches only its own call, and its arguments are not validated again. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -70,7 +70,7 @@ describe.each(['this release', 'a release without notes'])('a run started by %s'
     expect([await deploy(next), await outcome()]).toEqual([true, 9])
   })
 
-  test('is held if the removed sleep had the same duration, and sleeps again when retried as it is', async () => {
+  test('is held if the removed sleep had the same duration, and sleeps again after a retry with asItIs', async () => {
     const { mesh, deploy, outcome } = await startedBy(run => run.sleep('8h').then(() => trial(run)), '9h')
     expect(await deploy(trial)).toBe(false)
     await mesh.node.send('a', 'confirmed')

@@ -1,11 +1,13 @@
-/** What a handler gets of its steps is the same the first time and whenever it comes back; what can't be kept is not done twice. */
+/**
+ * A step gives the same value on first execution and on replay. A step whose result cannot be stored is not repeated.
+ */
 
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import { meshOf } from './meshes.ts'
 
-/** What `get` gives in each entry of a handler that sleeps behind it. */
+/** Returns the value of `get` for each invocation of a handler that sleeps afterwards. */
 async function seenBy(get: (run: Run) => Promise<unknown>): Promise<unknown[]> {
   const seen: unknown[] = []
   const work = async (run: Run) => {
@@ -31,7 +33,7 @@ test.each([
   [undefined, undefined],
   ['text', 'text'],
   [false, false],
-])('%s comes as %s each time', async (value, given) => {
+])('the step result %s is returned as %s, both initially and on replay', async (value, given) => {
   const [first, second] = await seenBy(run => run.step('one', () => value))
   expect([first, second]).toStrictEqual([given, given])
 })
@@ -46,7 +48,7 @@ const declined = Object.assign(
   },
 )
 
-test('an error keeps what handlers decide by', async () => {
+test('a step error keeps its name, message, cause and JSON properties', async () => {
   const failing = (run: Run) =>
     run.step('pay', () => {
       throw declined
@@ -63,7 +65,7 @@ test('an error keeps what handlers decide by', async () => {
 test.each<[string, (run: Run) => Promise<unknown>, string]>([
   ['a wait', run => run.waitFor('never', { timeout: 10 }), 'TIMEOUT'],
   ['tasks', run => run.all([{ name: 'none', payload: 'x'.repeat(300_000) }]), 'INVALID'],
-])('an error of Carillon is one: %s', async (_, get, code) => {
+])('an error from %s is a CarillonError, both initially and on replay', async (_, get, code) => {
   const errors = await seenBy(async run => {
     try {
       return await get(run)
@@ -82,7 +84,7 @@ test.each<[string, unknown]>([
   ['a circle', circle],
   ['a BigInt', 1n],
   ['a function', () => 1],
-])('%s fails the run for good, and the step is done once', async (_, value) => {
+])('returning %s from a step fails the run permanently without repeating the step', async (_, value) => {
   const done: string[] = []
   const work = (run: Run) => run.step('one', () => done.push(run.taskId) && value)
   const retried = (run: Run) =>

@@ -1,4 +1,4 @@
-/** What a run does in steps is told to those who watch, in the order in which it happens. */
+/** Watchers receive the step events of a run in order. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -7,7 +7,7 @@ import { meshOf } from './meshes.ts'
 
 type TestMesh = Awaited<ReturnType<typeof meshOf>>
 
-/** All events of the handler from now on, as they come to the last node. */
+/** Collects all future matching events on the last node. */
 async function watched(mesh: TestMesh, filter: WatchFilter): Promise<MeshEvent[]> {
   const events: MeshEvent[] = []
   const node = mesh.nodes.at(-1) as TestMesh['node']
@@ -19,14 +19,14 @@ async function watched(mesh: TestMesh, filter: WatchFilter): Promise<MeshEvent[]
   return events
 }
 
-/** What is told of steps, in short. */
+/** Formats an event as a short string. */
 function textOf(event: MeshEvent): string {
   if (event.type === 'step') return `${event.kind} ${event.step} ${event.state}`
   return event.type === 'wait' ? `wait for ${event.steps.join(', ')}` : event.type
 }
 
 describe.each([1, 3])('with %i nodes', nodes => {
-  test('a step ends, a run begins to wait, and goes on', async () => {
+  test('events report completed steps, waits and resumption', async () => {
     const order = async (run: Run) => {
       await run.step('charge', () => 'paid')
       await run.waitFor('approved')
@@ -53,7 +53,7 @@ describe.each([1, 3])('with %i nodes', nodes => {
   })
 })
 
-test('a step is tried again, fails with its handler, and others are undone', async () => {
+test('events report step retries, failures and compensations', async () => {
   const tries: number[] = []
   const order = async (run: Run) => {
     await run.step('car', () => 'booked', { undo: () => undefined })
@@ -79,7 +79,7 @@ test('a step is tried again, fails with its handler, and others are undone', asy
   for (const event of failed) expect(event).toMatchObject({ error: { name: 'Error', message: 'no money' } })
 })
 
-test('a handler that catches a timeout, and leaves the slower one of a race, is told of as it went', async () => {
+test('events report a caught timeout and the pending loser of a race', async () => {
   const race = async (run: Run) => {
     const first = await Promise.race([
       run.waitFor('a', { timeout: '1h' }).catch(() => 'too late'),

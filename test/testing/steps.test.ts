@@ -1,4 +1,4 @@
-/** Handlers with steps go on where they were: after waits, crashes, deploys, and on other nodes. */
+/** Workflow handlers resume after waits, crashes and deploys, including on other nodes. */
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
@@ -8,7 +8,7 @@ import { meshOf } from './meshes.ts'
 const DAY = 86_400_000
 
 describe.each([1, 3])('with %i nodes', nodes => {
-  test('an order is charged once, sleeps, waits for a person, and ships in parts', async () => {
+  test('an order workflow charges once, sleeps, waits for approval and runs child tasks', async () => {
     const done: string[] = []
     const order = async (run: Run<{ id: string }>) => {
       const charge = await run.step('charge', () => {
@@ -51,7 +51,7 @@ describe.each([1, 3])('with %i nodes', nodes => {
     expect(task.id).toBe('a')
   })
 
-  test('steps that are done are not repeated by a retry, nor by a crash', async () => {
+  test('completed steps are not repeated after a retry or a crash', async () => {
     const done: string[] = []
     const mesh = await meshOf({ nodes })
     let fails = true
@@ -108,7 +108,7 @@ test('a step has retries and a timeout of its own, and its error can be caught',
   expect(tries).toEqual([1, 2, 3, 4])
 })
 
-test('a race ends as it did, however late the others come', async () => {
+test('a race keeps its winner on replay after the loser has settled', async () => {
   const ends: unknown[] = []
   const mesh = await meshOf({
     handlers: {
@@ -130,7 +130,7 @@ test('a race ends as it did, however late the others come', async () => {
 describe('messages', () => {
   const waits = async (run: Run) => [await run.waitFor('x'), await run.waitFor('x'), await run.waitFor('y')]
 
-  test('are kept if they come early, in their order, also before the task begins', async () => {
+  test('are buffered in order if they arrive early, even before the task starts', async () => {
     const mesh = await meshOf({ nodes: 3, handlers: { waits } })
     await mesh.node.schedule({ id: 'a', name: 'waits', after: '1h' })
     await mesh.node.send('a', 'x', 1)
@@ -142,7 +142,7 @@ describe('messages', () => {
     expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', result: [1, 2, 'why'] }])
   })
 
-  test('follow a task whose time is changed', async () => {
+  test('survive rescheduling of their task', async () => {
     const mesh = await meshOf({ handlers: { waits } })
     await mesh.node.schedule({ id: 'a', name: 'waits', after: '1h' })
     for (const name of ['x', 'x', 'y']) await mesh.node.send('a', name, name)
@@ -163,7 +163,7 @@ describe('messages', () => {
     expect(mesh.now - from).toBeCloseTo(2 * DAY, -4)
   })
 
-  test('to nobody are refused', async () => {
+  test('for an unknown task are rejected', async () => {
     const mesh = await meshOf({ handlers: { waits } })
     await expect(mesh.node.send('a', 'x')).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })
@@ -179,7 +179,7 @@ describe('child tasks', () => {
   test.each([
     ['all', { name: 'CarillonError', message: /1 of 3 child tasks failed\. First error: two/ }],
     ['first-failure', { name: 'CarillonError', message: /1 of 3/ }],
-  ] as const)('a failure with `%s`', async (until, error) => {
+  ] as const)('reject run.all() if one fails with until: %s', async (until, error) => {
     const parent = (run: Run) => run.all(three, { until }).catch(({ name, message }) => ({ name, message }))
     const mesh = await meshOf({ nodes: 3, handlers: { child: failing, parent } })
     await mesh.node.schedule({ id: 'a', name: 'parent' })
@@ -189,7 +189,7 @@ describe('child tasks', () => {
     expect(run?.result).toMatchObject({ name: error.name, message: expect.stringMatching(error.message) })
   })
 
-  test('`settled` tells of each', async () => {
+  test('each report their outcome with until: settled', async () => {
     const parent = async (run: Run) =>
       (await run.all(three, { until: 'settled' })).map(({ status }) => status)
     const mesh = await meshOf({ handlers: { child: failing, parent } })
@@ -215,7 +215,7 @@ describe('child tasks', () => {
   })
 })
 
-describe('a run that fails for good', () => {
+describe('a permanently failed run', () => {
   const undone: unknown[] = []
   const trip = async (run: Run) => {
     await run.step('car', () => 'a car', { undo: result => undone.push(result) })
@@ -225,7 +225,7 @@ describe('a run that fails for good', () => {
     throw new Error('no flight')
   }
 
-  test.each([1, 3])('undoes its steps, the last first (%i nodes)', async nodes => {
+  test.each([1, 3])('compensates its steps in reverse order (%i nodes)', async nodes => {
     undone.length = 0
     const mesh = await meshOf({ nodes, handlers: { trip } })
     await mesh.node.schedule({ id: 'a', name: 'trip', retry: { kind: 'immediate', max: 2 } })
@@ -234,7 +234,7 @@ describe('a run that fails for good', () => {
     expect(await mesh.node.runs('a')).toMatchObject([{ state: 'failed', error: { message: 'no flight' } }])
   })
 
-  test('because of its timeout, while it waits, does so, too', async () => {
+  test('compensates its steps if it timed out while waiting', async () => {
     undone.length = 0
     const mesh = await meshOf({ handlers: { trip } })
     await mesh.node.schedule({ id: 'a', name: 'trip', retry: false, timeout: '1h' })
@@ -243,7 +243,7 @@ describe('a run that fails for good', () => {
     expect(await mesh.node.runs('a')).toMatchObject([{ state: 'failed', error: { code: 'TIMEOUT' } }])
   })
 
-  test('begins from the start when it is driven again', async () => {
+  test('starts from the beginning when retried after compensation', async () => {
     undone.length = 0
     const mesh = await meshOf({ handlers: { trip } })
     await mesh.node.schedule({ id: 'a', name: 'trip', retry: false })
@@ -256,7 +256,7 @@ describe('a run that fails for good', () => {
 })
 
 describe('a new version of a handler', () => {
-  test('goes on with the old steps by run.version', async () => {
+  test('can use run.version to keep the old steps for old runs', async () => {
     const mesh = await meshOf()
     const did: string[] = []
     mesh.node.handle('work', async run => {
@@ -278,7 +278,7 @@ describe('a new version of a handler', () => {
     expect(did).toEqual(['one', 'first', 'inserted in 1', 'inserted in 2'])
   })
 
-  test('that has lost a step that was done is told, and goes on with it', async () => {
+  test('fails the run if it omits a completed step, and a retry succeeds once the step is restored', async () => {
     const mesh = await meshOf()
     const done: string[] = []
     const pay = (run: Run) => run.step('pay', () => done.push('paid'), { undo: () => done.push('paid back') })
@@ -306,7 +306,7 @@ describe('a new version of a handler', () => {
   })
 })
 
-test('restart() goes on with another payload and without the steps, and keeps messages', async () => {
+test('restart() replaces the payload, clears the steps and keeps the messages', async () => {
   const seen: number[] = []
   const loop = async (run: Run<number>) => {
     const value = await run.waitFor<number>('next')
@@ -322,7 +322,7 @@ test('restart() goes on with another payload and without the steps, and keeps me
   expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', result: 103 }])
 })
 
-test('a paused task does not go on, and is not late for it', async () => {
+test('a paused workflow does not wake until it is resumed', async () => {
   const mesh = await meshOf({ handlers: { work: async (run: Run) => run.sleep('1h') } })
   await mesh.node.schedule({ id: 'a', name: 'work' })
   await mesh.advance('1m')
@@ -334,7 +334,7 @@ test('a paused task does not go on, and is not late for it', async () => {
   expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed' }])
 })
 
-test('a task whose runs all wait is `waiting`, and found by that, as are others with such a run', async () => {
+test('tasks with suspended runs are listed under the state waiting', async () => {
   const child = (run: Run) => run.sleep('1 day')
   const handlers = {
     child,
@@ -369,7 +369,7 @@ test('a task whose runs all wait is `waiting`, and found by that, as are others 
   expect(await mesh.node.task(tasks?.open[0] ?? '')).toMatchObject({ name: 'child', state: 'waiting' })
 })
 
-test('a process that dies after a wait counts against the run', async () => {
+test('a crash after a wait consumes an attempt', async () => {
   const attempts: number[] = []
   const mesh = await meshOf({
     handlers: {
@@ -388,7 +388,7 @@ test('a process that dies after a wait counts against the run', async () => {
   expect(attempts).toEqual([1, 2])
 })
 
-test('work outside of steps goes on behind a race, though its loser still waits', async () => {
+test('work outside steps continues after a race whose loser is still waiting', async () => {
   const mesh = await meshOf({
     handlers: {
       work: async (run: Run) => {
@@ -402,7 +402,7 @@ test('work outside of steps goes on behind a race, though its loser still waits'
   expect(await mesh.until(task.result())).toBe('slept')
 })
 
-test('a run that waits is not begun once more by a program that schedules its task at each start', async () => {
+test('scheduling the same task again does not restart a suspended run', async () => {
   const mesh = await meshOf({
     handlers: {
       work: async (run: Run) => {
@@ -422,7 +422,7 @@ test('a run that waits is not begun once more by a program that schedules its ta
   expect(runs[0]?.startedAt).toBeLessThan(from + 1000)
 })
 
-test('nor is one whose process died between two steps', async () => {
+test('scheduling the same task again does not repeat the steps of a crashed run', async () => {
   const done: string[] = []
   const work = async (run: Run) => {
     await run.step('charge', () => done.push('charge'))
@@ -439,7 +439,7 @@ test('nor is one whose process died between two steps', async () => {
   expect(done).toEqual(['charge'])
 })
 
-test('a line that is logged before a sleep, a wait, a group or the pause of a step is there once', async () => {
+test('replay does not duplicate lines logged before a sleep, wait, child group or step backoff', async () => {
   let tries = 0
   const tour = async (run: Run) => {
     run.log('Rome')

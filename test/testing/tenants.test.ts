@@ -1,4 +1,4 @@
-/** Tenants share the workers of a handler, whatever one of them asks for. */
+/** Tenants share a handler's workers fairly, even if one tenant floods the queue. */
 
 import { expect, test } from 'vitest'
 import type { TestMesh } from '../../testing/index.ts'
@@ -6,7 +6,7 @@ import { meshOf } from './meshes.ts'
 
 const OTHERS = ['ann', 'bob', 'cy', 'dee'] as const
 
-/** How many runs of each other tenant end within that time, and how late they begin on average, ms. */
+/** Returns the number of finished runs for each other tenant, and their mean lateness in ms. */
 async function runsOf(
   flood: number,
   nodes: number,
@@ -43,11 +43,11 @@ for (const [nodes, seconds] of [
     const flooded = await runsOf(70 * nodes * seconds, nodes, seconds)
     for (const [i, ended] of calm.ended.entries())
       expect(flooded.ended[i], OTHERS[i]).toBeGreaterThanOrEqual(0.95 * ended)
-    // They wait for the end of a run, not of the flood.
+    // The other tenants wait only for one run to end, not for the whole backlog.
     expect(flooded.lateMs).toBeLessThan(250)
   })
 
-test('also where only one of the nodes has the handler, and the tasks of the others come from elsewhere', async () => {
+test('tenant fairness holds when only one node has the handler', async () => {
   const calm = await runsOf(0, 3, 15, 1)
   const flooded = await runsOf(1500, 3, 15, 1)
   for (const [i, ended] of calm.ended.entries())
@@ -55,7 +55,7 @@ test('also where only one of the nodes has the handler, and the tasks of the oth
   expect(flooded.lateMs).toBeLessThan(500)
 })
 
-test('a handler knows whom its run is for, also that of a task of another node', async () => {
+test('a handler receives the tenant of a task that another node owns', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const told: string[] = []
   // Two thirds of the tasks belong to nodes without the handler.

@@ -9,7 +9,7 @@ const HOUR = 3_600_000
 const DAY = 24 * HOUR
 const BEGAN = Date.UTC(2026, 0, 1)
 
-// Before the mesh is closed.
+// Restore real timers before the mesh closes.
 afterEach(() => {
   vi.useRealTimers()
 })
@@ -17,7 +17,7 @@ afterEach(() => {
 const instants = (runs: readonly TestRun[]): string[] => runs.map(({ at }) => new Date(at).toISOString())
 
 describe('virtual time', () => {
-  test('begins where it is told, and stands still until it is advanced', async () => {
+  test('starts at startAt and moves only when advanced', async () => {
     const mesh = await meshOf({ startAt: '2026-03-28T00:00:00Z', handlers: { mail: () => 1 } })
     expect(mesh.now).toBe(Date.UTC(2026, 2, 28))
     await mesh.node.schedule({ id: 'later', name: 'mail', after: '1s' })
@@ -28,7 +28,7 @@ describe('virtual time', () => {
   })
 
   test.each([1, 3])(
-    'a nightly task of %i nodes fires 21 times in three weeks, on the instant',
+    'fires a nightly task on %i nodes 21 times in three weeks, exactly on time',
     async nodes => {
       const mesh = await meshOf({ nodes, handlers: { mail: (run: Run<string>) => `to ${run.payload}` } })
       await mesh.node.schedule({ id: 'nightly', name: 'mail', payload: 'a', cron: '0 3 * * *' })
@@ -56,7 +56,7 @@ describe('virtual time', () => {
     },
   )
 
-  test('includes the instant that it is advanced to, and nothing after it', async () => {
+  test('includes the target time of an advance and nothing later', async () => {
     const mesh = await meshOf({ handlers: { mail: () => 1 } })
     await mesh.node.schedule({ id: 'soon', name: 'mail', after: '10m' })
     await mesh.advance('10 minutes')
@@ -68,7 +68,7 @@ describe('virtual time', () => {
     expect(mesh.ran({ task: 'next' })).toHaveLength(1)
   })
 
-  test('goes through a night that has no 02:30, and one that has two', async () => {
+  test('handles daylight saving gaps and overlaps', async () => {
     const mesh = await meshOf({ startAt: '2026-03-28T12:00:00Z', handlers: { backup: () => 1 } })
     await mesh.node.schedule({ id: 'nightly', name: 'backup', cron: '30 2 * * *', tz: 'Europe/Paris' })
     await mesh.advance('2 days')
@@ -84,7 +84,7 @@ describe('virtual time', () => {
     expect(instants(mesh.ran({ task: 'nightly' })).slice(-1)).toEqual(['2026-10-25T00:30:00.000Z'])
   })
 
-  test('reaches what is years away', async () => {
+  test('advances years ahead', async () => {
     const mesh = await meshOf({ handlers: { mail: () => 1 } })
     await mesh.node.schedule({ id: 'far', name: 'mail', at: '2030-01-31T09:00:00Z' })
     await mesh.advanceTo('2030-01-31T08:59:59.999Z')
@@ -93,7 +93,7 @@ describe('virtual time', () => {
     expect(instants(mesh.runs)).toEqual(['2030-01-31T09:00:00.000Z'])
   })
 
-  test('goes on until something comes, and says when it does not', async () => {
+  test('advances with until() to a result or condition, or fails with STUCK', async () => {
     const mesh = await meshOf({ handlers: { mail: () => 'sent' } })
     const task = await mesh.node.schedule({ name: 'mail', after: '2h' })
     expect(await mesh.until(task.result())).toBe('sent')
@@ -109,7 +109,7 @@ describe('virtual time', () => {
     await expect(mesh.until(failing.result())).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
   })
 
-  test('a wait without an advance fails with what to do', async () => {
+  test('warns if a test waits for a future result without advancing', async () => {
     const mesh = await meshOf({ handlers: { mail: () => 'sent' } })
     const told = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
     const early = await mesh.node.schedule({ id: 'early', name: 'mail', after: '1h' })
@@ -130,7 +130,7 @@ describe('virtual time', () => {
     told.mockRestore()
   })
 
-  test('a task for now is carried out without an advance', async () => {
+  test('runs an immediately due task without an advance', async () => {
     for (const nodes of [1, 3]) {
       const mesh = await meshOf({ nodes, handlers: { double: (run: Run<number>) => run.payload * 2 } })
       const task = await mesh.node.schedule({ name: 'double', payload: 21 })
@@ -142,7 +142,7 @@ describe('virtual time', () => {
     }
   })
 
-  test('retries at the instants that the policy says', async () => {
+  test('runs retries at the times of the retry policy', async () => {
     let tries = 0
     const flaky = (): string => {
       if (++tries < 3) throw new Error('not yet')
@@ -160,7 +160,7 @@ describe('virtual time', () => {
     expect(mesh.runs[0]?.error).toMatchObject({ message: 'not yet' })
   })
 
-  test('the timers of a test framework may be fakes', async () => {
+  test('works with the fake timers of a test framework', async () => {
     vi.useFakeTimers()
     const mesh = await meshOf({ handlers: { mail: async () => 1 } })
     await mesh.node.schedule({ id: 'daily', name: 'mail', cron: '@daily' })
@@ -168,7 +168,7 @@ describe('virtual time', () => {
     expect(mesh.runs).toHaveLength(2)
   })
 
-  test('Date tells it, if that is asked for, until the mesh is closed', async () => {
+  test('drives Date with fakeDate until the mesh closes', async () => {
     const real = Date
     const today = (): string => new Date().toISOString().slice(0, 10)
     const mesh = await meshOf({ fakeDate: true, startAt: '2030-02-01T00:00:00Z', handlers: { today } })
@@ -193,11 +193,11 @@ describe('errors', () => {
     [{ dataDir: 'x' } as never, 'dataDir'],
     [{ profile: 'quick' as never }, 'profile'],
     [{ handlerMs: -1 }, 'handlerMs'],
-  ])('%o', async (options, field) => {
+  ])('createTestMesh rejects %o', async (options, field) => {
     await expect(createTestMesh(options)).rejects.toMatchObject({ code: 'INVALID', field })
   })
 
-  test('of calls', async () => {
+  test('test mesh methods reject invalid arguments and states', async () => {
     const mesh = await meshOf({ nodes: 2 })
     await expect(mesh.advance('soon')).rejects.toMatchObject({ code: 'INVALID', field: 'duration' })
     await expect(mesh.advanceTo(mesh.now - 1)).rejects.toMatchObject({ code: 'INVALID', field: 'instant' })

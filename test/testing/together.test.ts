@@ -29,7 +29,7 @@ describe('a backfill', () => {
     [{ cron: '0 9 26 * *', except: 'closed', otherwise: 'previous' }, '12-24T09:00'],
     [{ cron: '0 9 22 * *', only: 'closed', otherwise: 'next' }, '12-25T09:00'],
     [{ every: '1d', tz: 'America/New_York', except: 'closed' }, '12-24T00:00 12-25T00:00 12-28T00:00'],
-  ])('of %j runs the instants that the task would have had', async (schedule, instants) => {
+  ])('of %j runs the occurrences of that schedule', async (schedule, instants) => {
     const mesh = await meshOf({ nodes: 3, handlers })
     await mesh.node.calendars.set('closed', { dates: ['2025-12-25..2025-12-26', '2026-12-25'] })
     await mesh.node.schedule({ id: 'daily', name: 'job', ...schedule })
@@ -38,7 +38,7 @@ describe('a backfill', () => {
     expect(ran(mesh)).toBe(instants)
   })
 
-  test('goes by a calendar that was set just before, and tells what it leaves out', async () => {
+  test('uses a calendar that was just changed, and reports the excluded occurrences', async () => {
     const mesh = await meshOf({ nodes: 3, handlers })
     await mesh.node.calendars.set('closed', { dates: '2026-12-25' })
     await mesh.node.schedule({ ...DAILY, except: 'closed' })
@@ -49,7 +49,7 @@ describe('a backfill', () => {
     })
   })
 
-  test('leaves out a skipped day, also after further skips and starts, until that is undone', async () => {
+  test('excludes a skipped day across later skips and deploys until the skip is undone', async () => {
     const mesh = await meshOf({ handlers })
     const plan = async (): Promise<string[]> =>
       (await mesh.node.backfill('daily', { since: '2026-01-01', dryRun: true })).instants.map(({ at }) =>
@@ -68,7 +68,7 @@ describe('a backfill', () => {
     expect(ran(mesh)).toBe('01-01T09:00 01-03T09:00 01-04T09:00')
   })
 
-  test('past skips make room for new ones', async () => {
+  test('includes old skipped occurrences that newer skips have evicted', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.schedule({ id: 'often', name: 'job', every: '1m' })
     for (let i = 0; i < 60; i++) {
@@ -91,7 +91,7 @@ describe("jitter: 'auto'", () => {
     }))
   const allBut = (free: number): number[] => [...Array(60).keys()].filter(minute => minute !== free)
 
-  test('a rule gets the quietest minute, and keeps it over a skip and a start', async () => {
+  test('gives an rrule the least busy minute, and keeps it across a skip and a deploy', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.schedule(crowd(allBut(37), 9))
     const task = { ...RULE, jitter: 'auto' } as const
@@ -105,7 +105,7 @@ describe("jitter: 'auto'", () => {
     expect(ran(mesh)).toBe('01-02T09:37')
   })
 
-  test('a rule that has its time from its start chooses anew with another start', async () => {
+  test('chooses again if a new start changes the time of an rrule', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.schedule([...crowd(allBut(37), 9), ...crowd(allBut(12), 15)])
     const task = { id: 'daily', name: 'job', rrule: 'FREQ=DAILY', jitter: 'auto' } as const
@@ -118,7 +118,7 @@ describe("jitter: 'auto'", () => {
     [16, { only: 'office' }],
     [23, { except: 'holidays' }],
   ])(
-    'half past %i with %j stays within its hours and its day, however quiet it is later',
+    'keeps %i:30 with %j within its calendar hours and day, even if later minutes are free',
     async (hour, calendar) => {
       const mesh = await meshOf({ handlers })
       await mesh.node.schedule(crowd(allBut(-1), hour))
@@ -134,7 +134,7 @@ describe("jitter: 'auto'", () => {
     },
   )
 
-  test('what a run schedules stays within its hours, too', async () => {
+  test('keeps follow-up tasks within their calendar hours', async () => {
     const task = { name: 'job', cron: '59 16 * * *', jitter: 'auto', only: 'office' } as const
     const parent = (run: Run): void => {
       for (let i = 0; i < 10; i++) run.schedule(task)
@@ -148,7 +148,7 @@ describe("jitter: 'auto'", () => {
     expect(new Set(instants).size).toBeGreaterThan(5)
   })
 
-  test('it looks at the first day on which it runs, and at what calendars let others run then', async () => {
+  test('uses the load on the first allowed day, and applies the calendars of other tasks', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.calendars.set('new-year', { dates: '2026-01-01' })
     await mesh.node.calendars.set('friday', { hours: 'fri' })
@@ -163,7 +163,7 @@ describe.each([DAILY, RULE])('in a freeze, %j', task => {
     ['once', '01-01T00:00 01-01T09:00'],
     ['all', '01-01T00:00 01-01T09:00'],
     ['skip', '01-01T09:00'],
-  ] as const)("first: 'now' waits, and misfire %s decides", async (misfire, instants) => {
+  ] as const)("first: 'now' waits, and then misfire: %s applies", async (misfire, instants) => {
     const mesh = await meshOf({ nodes: 3, handlers })
     await mesh.node.freeze({ for: '1h' })
     await mesh.node.schedule({ ...task, first: 'now', misfire })
@@ -176,7 +176,7 @@ describe.each([DAILY, RULE])('in a freeze, %j', task => {
     expect(ran(mesh)).toBe(instants)
   })
 
-  test('a skipped instant is not made up for, also one that waits already', async () => {
+  test('a skipped occurrence is not caught up, even if it was already due', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.schedule({ ...task, misfire: 'all' })
     await mesh.node.skip('daily', '2026-01-03')
@@ -220,7 +220,7 @@ describe('when', () => {
     [{ only: 'closed' }, 'Set the calendar on a dependency'],
     [{ otherwise: 'next' }, 'omitted, because a task with `when`'],
     [{ jitter: 'auto' }, 'omitted, because a task with `when`'],
-  ])('%j beside it is refused', async (option, text) => {
+  ])('cannot be combined with %j', async (option, text) => {
     const mesh = await meshOf({ handlers })
     await expect(mesh.node.schedule({ ...REPORT, ...option })).rejects.toMatchObject({
       code: 'INVALID',
@@ -229,7 +229,7 @@ describe('when', () => {
     })
   })
 
-  test('it has nothing to skip, and follows the calendars and skips of the task that it waits for', async () => {
+  test('rejects skip(), and follows the calendars and skips of its dependency', async () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.calendars.set('closed', { dates: '2026-01-01' })
     await mesh.node.schedule([REPORT, { ...RULE, except: 'closed' }])
@@ -244,7 +244,7 @@ describe('when', () => {
 })
 
 describe('a skip', () => {
-  test('holds against a run that a node behind a cut has opened, also after a deploy', async () => {
+  test('overrides a run that a partitioned node opened, even after a deploy', async () => {
     const mesh = await meshOf({ nodes: 3 })
     await mesh.node.schedule(DAILY)
     await mesh.advance('8h')
@@ -260,7 +260,7 @@ describe('a skip', () => {
     expect(ran(mesh)).toBe('01-02T09:00')
   })
 
-  test('of a day leaves the run of that day alone that is open already', async () => {
+  test('of a day does not affect a run that is already open', async () => {
     const mesh = await meshOf()
     await mesh.node.schedule({ ...DAILY, cron: '0 9,15 * * *' })
     await mesh.advance('10h')
@@ -271,7 +271,7 @@ describe('a skip', () => {
     expect(ran(mesh)).toBe('01-01T09:00 01-02T09:00')
   })
 
-  test('that is past outlives other definitions for 30 days', async () => {
+  test('in the past survives new definitions for 30 days', async () => {
     const mesh = await meshOf({ handlers })
     const days = { since: '2026-01-01', until: '2026-01-02', dryRun: true }
     const deployed = async (payload: number): Promise<string[]> => {

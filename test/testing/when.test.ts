@@ -1,4 +1,7 @@
-/** Tasks with `when`: which completions count, through deploys and crashes, and what is refused. */
+/**
+ * Tests task dependencies (`when`): which completions count across deploys and crashes, and which definitions are
+ * rejected.
+ */
 
 import { describe, expect, test } from 'vitest'
 import type { Run, TaskOptions } from '../../src/index.ts'
@@ -11,7 +14,7 @@ const work = (run: Run): void => {
 const REPORT = { id: 'report', name: 'work', when: { all: ['load', 'rates'] } }
 const yearly = (id: string): TaskOptions => ({ id, name: 'work', cron: '0 0 1 6 *' })
 
-/** Each completes, and `report` has had its time. Resolves with how often that has run. */
+/** Completes each given task, and returns the total number of `report` runs. */
 async function complete(mesh: TestMesh, ...ids: string[]): Promise<number> {
   for (const id of ids) {
     await mesh.node.schedule({ id, name: 'work' })
@@ -20,9 +23,9 @@ async function complete(mesh: TestMesh, ...ids: string[]): Promise<number> {
   return mesh.ran({ task: 'report' }).length
 }
 
-describe.each([1, 3])('of %i nodes', nodes => {
+describe.each([1, 3])('task dependencies on %i nodes', nodes => {
   test.each(['at-least-once', 'exactly-once'] as const)(
-    '%s: a run once each has completed since the last one, though these are made later',
+    'an %s task runs each time all its dependencies have completed, even those created later',
     async guarantee => {
       const mesh = await meshOf({ nodes, handlers: { work } })
       await complete(mesh, 'load')
@@ -42,7 +45,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     },
   )
 
-  test.each([1, 20])('a completion counts after %i runs and a clock that is set back', async runs => {
+  test.each([1, 20])('a completion counts after %i runs and a backward clock jump', async runs => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     await mesh.node.schedule([{ ...REPORT, when: { all: ['load'] } }, yearly('load')])
     const load = async (): Promise<void> => {
@@ -57,7 +60,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(mesh.ran({ task: 'report' })).toHaveLength(runs + 1)
   })
 
-  test('what is due at once counts, in one list or in a call that nobody waited for', async () => {
+  test('an immediately due dependency counts if it is in the same list or a concurrent call', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     const made = await mesh.node.schedule([
       { id: 'load', name: 'work' },
@@ -91,7 +94,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(mesh.ran({ task: 'report' }).map(({ payload }) => payload)).toEqual([2])
   })
 
-  test('chains and diamonds run in their order, each night', async () => {
+  test('chains and diamonds run in dependency order in every cycle', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     const behind = (id: string, ...all: string[]): TaskOptions => ({ id, name: 'work', when: { all } })
     await mesh.node.schedule([
@@ -102,7 +105,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(mesh.runs.map(({ task }) => task).join('')).toMatch(/^(a(bc|cb)de){3}$/)
   })
 
-  test('another list counts from then on, a task that is made anew begins anew, and max ends it', async () => {
+  test('changed dependencies apply immediately, a recreated task starts afresh, and max ends it', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     await mesh.node.schedule(REPORT)
     await complete(mesh, 'rates')
@@ -116,7 +119,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(await mesh.node.schedule({ ...REPORT, max: 1 })).toMatchObject({ status: 'exists', ended: true })
   })
 
-  test('explain tells of a failure, and a retry that completes counts', async () => {
+  test('explain reports a failed dependency, and its successful retry counts', async () => {
     let isBroken = true
     const flaky = (): void => {
       if (isBroken) throw new Error('no data')
@@ -154,7 +157,7 @@ describe.each([1, 3])('of %i nodes', nodes => {
   })
 })
 
-test('a deploy at a node that has not heard of the task takes no completion away', async () => {
+test('a deploy on a partitioned node that lacks the task loses no completion', async () => {
   const mesh = await meshOf({ nodes: 2, handlers: { work } })
   mesh.partition([1])
   await mesh.advance('30s')
@@ -164,7 +167,7 @@ test('a deploy at a node that has not heard of the task takes no completion away
   await mesh.nodes[1]?.schedule(REPORT)
   mesh.heal()
   await mesh.advance('1m')
-  // What that node has made is the later life.
+  // The task that the partitioned node created is the newer generation.
   expect(await mesh.node.task('report')).toMatchObject({
     createdAt: expect.toSatisfy(at => at > (createdAt as number)),
     waitsFor: ['rates'],
@@ -174,7 +177,7 @@ test('a deploy at a node that has not heard of the task takes no completion away
   expect(await complete(mesh, 'load')).toBe(2)
 })
 
-test('completions count in a pause, and its end brings one run that is not late', async () => {
+test('completions during a pause cause one on-time run after resume', async () => {
   const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule(REPORT)
   await mesh.node.pause('report')
@@ -185,7 +188,7 @@ test('completions count in a pause, and its end brings one run that is not late'
   expect(mesh.ran({ task: 'report' }).map(({ lateMs }) => lateMs)).toEqual([0])
 })
 
-test('without its handler runs do not pile up, and a run by hand takes no completion', async () => {
+test('dependent runs do not pile up without a handler, and trigger() consumes no completion', async () => {
   const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule({ ...REPORT, name: 'later' })
   for (let i = 0; i < 5; i++) await complete(mesh, 'load', 'rates')
@@ -196,7 +199,7 @@ test('without its handler runs do not pile up, and a run by hand takes no comple
   expect(await complete(mesh, 'rates')).toBe(4)
 })
 
-test('a backfill of an awaited task does not count, and no message is taken before there is a run', async () => {
+test('a backfilled dependency does not count, and a waiting dependent task rejects send() and backfill()', async () => {
   const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule([{ ...REPORT, when: { all: ['load'] } }, yearly('load')])
   await mesh.node.backfill('load', { since: '400d' })
@@ -206,7 +209,7 @@ test('a backfill of an awaited task does not count, and no message is taken befo
   await expect(mesh.node.backfill('report', { since: '1d' })).rejects.toThrow(/has no schedule/)
 })
 
-test('a circle is refused, in one list and over several calls, and nothing of the list is made', async () => {
+test('a dependency cycle is rejected within a list or across calls, and the list creates no task', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { work } })
   const behind = (id: string, other: string): TaskOptions => ({ id, name: 'work', when: { all: [other] } })
   await expect(mesh.node.schedule([yearly('x'), behind('a', 'b'), behind('b', 'a')])).rejects.toMatchObject({
@@ -220,7 +223,7 @@ test('a circle is refused, in one list and over several calls, and nothing of th
   await mesh.node.schedule([behind('c', 'a'), yearly('b')])
 })
 
-test('a circle that two nodes close at the same moment is told by explain', async () => {
+test('explain reports a dependency cycle that two nodes created concurrently', async () => {
   const mesh = await meshOf({ nodes: 3, handlers: { work } })
   await Promise.all([
     mesh.nodes[0]?.schedule({ id: 'a', name: 'work', when: { all: ['b'] } }),

@@ -11,6 +11,6 @@ test.each([
   ['a thread', () => checkedFilePlace({ run: 'thread', ...options })],
   ['a container', () => checkedContainerPlace('alpine', { run: 'container', ...options })],
   ['a service', () => checkedHttpPlace({ run: 'http', ...options })],
-])('%s takes the options of a handler', (_, check) => {
+])('%s accepts the common handler options', (_, check) => {
   expect(check().options).toMatchObject(options)
 })

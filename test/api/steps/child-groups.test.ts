@@ -1,4 +1,4 @@
-/** Child tasks that an earlier version began, which did not write what they are: they are known by their places. */
+/** Earlier releases stored no identity for child tasks, so their children are matched by position. */
 
 import { expect, test } from 'vitest'
 import { ChildGroups, childrenPlan } from '../../../src/api/steps/child-groups.ts'
@@ -29,7 +29,7 @@ test.each([
   ['under way', groupsOf('open', ended(2, 'done'))],
   ['done', groupsOf('done', ended(1, 'done'), ended(2, 'done'))],
   ['done with a failure', groupsOf('done', ended(2, 'failed'))],
-])('a group that is %s goes on, and a further task is new', (_, groups) => {
+])('a legacy group that is %s is reused, and an additional task starts a new group', (_, groups) => {
   const plan = childrenPlan([], undefined)
   const found = groups.find('all', tasksOf('tea', 'cups'), plan)
   expect(found).toMatchObject({ newCount: 0, groups: [{ key: 'all' }] })
@@ -38,7 +38,7 @@ test.each([
   expect(groups.begin(next, tasksOf('pots'), plan).entries.map(({ key }) => key)).toEqual(['all#2', 'all#2'])
 })
 
-test('of a group that was given up only what is done stays', () => {
+test('a failed legacy group keeps only its completed children', () => {
   const groups = groupsOf('failed', ended(1, 'done'))
   const plan = childrenPlan([], undefined)
   const found = groups.find('all', tasksOf('tea', 'cups'), plan)

@@ -1,4 +1,4 @@
-/** What ends while a step is being committed, with an owner that commits when the test says so. */
+/** Tests the order of results that arrive while a step is being committed. The test controls each commit. */
 
 import { setImmediate as tick } from 'node:timers/promises'
 import { expect, test } from 'vitest'
@@ -22,7 +22,7 @@ function attempt(known?: Steps) {
     now: () => 0,
     random: () => 0,
     defer: callback => void setImmediate(callback),
-    // All are due at once.
+    // All timers fire immediately.
     setTimer(_, callback) {
       const timer = setImmediate(callback)
       return { cancel: () => clearImmediate(timer) }
@@ -63,7 +63,7 @@ test.each([
   ['the timeout of a wait', (run: RunSteps) => run.waitFor('never', { timeout: 0 })],
   ['an error', (run: RunSteps) => run.step('fails', fails)],
   ['the timeout of a step', (run: RunSteps) => run.step('slow', () => new Promise(() => {}), { timeout: 1 })],
-])('%s comes behind a step that has ended before it', async (_, other) => {
+])('%s settles after a step that finished earlier', async (_, other) => {
   const { run, settle, commit, send } = attempt()
   const got: string[] = []
   void run.step('first', async () => 1).then(() => got.push('step'))
@@ -77,7 +77,7 @@ test.each([
   expect(got).toEqual(['step', 'other'])
 })
 
-test('a sleep ends after one commit beside steps that never pause', async () => {
+test('a sleep settles after one commit, even while other steps run continuously', async () => {
   const { run, settle, commit } = attempt()
   let isOver = false
   for (const name of ['a', 'b'])
@@ -92,7 +92,7 @@ test('a sleep ends after one commit beside steps that never pause', async () => 
   expect(isOver).toBe(true)
 })
 
-test('errors among results do not cost a commit each', async () => {
+test('interleaved errors and results do not need one commit each', async () => {
   const { run, settle, commit } = attempt()
   let ended = 0
   for (let i = 0; i < 100; i++) {
@@ -105,7 +105,7 @@ test('errors among results do not cost a commit each', async () => {
   expect(ended).toBe(100)
 })
 
-test('an aborted handler is left, though a sleep in a step waits for a commit that never comes', async () => {
+test('an aborted handler is released even if a sleep inside a step awaits a commit that never arrives', async () => {
   const { run, state, settle } = attempt()
   void run.step('kept', async () => 1)
   void run.step('sleeps', () => run.sleep(1))
@@ -115,7 +115,7 @@ test('an aborted handler is left, though a sleep in a step waits for a commit th
   expect(state.hasLeft).toBe(true)
 })
 
-test('a message that waits for its turn is not used up by a restart', async () => {
+test('restart() does not consume a message that is queued for delivery', async () => {
   const { run, said, settle, commit, send } = attempt()
   void Promise.race([run.step('first', async () => 1), run.waitFor('x')]).then(() => run.restart(1))
   await Promise.resolve()
@@ -125,7 +125,7 @@ test('a message that waits for its turn is not used up by a restart', async () =
   expect(said.map(({ kind }) => kind)).toEqual(['begin', 'step', 'begin'])
 })
 
-test('a step that ends while a sleep waits for its turn is noted behind that', async () => {
+test('a step that finishes while a sleep result is queued is recorded after the sleep', async () => {
   const { run, said, settle, commit } = attempt()
   void run.step('first', async () => 1)
   void run.step('later', settle)
@@ -135,7 +135,7 @@ test('a step that ends while a sleep waits for its turn is noted behind that', a
   expect(said.map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
 })
 
-test('a handler that has ended takes no message that waited for its turn', async () => {
+test('a finished handler does not consume a message that is queued for delivery', async () => {
   const { run, said, settle, commit, send } = attempt()
   const race = Promise.race([run.step('first', async () => 1), run.waitFor('x')])
   void race.then(() => run.whenIdle(() => run.complete()))
@@ -145,7 +145,7 @@ test('a handler that has ended takes no message that waited for its turn', async
   expect([run.hasEnded, ...said.map(({ kind }) => kind)]).toEqual([true, 'begin', 'step'])
 })
 
-test('an error that comes during a round does not pass the last result of that', async () => {
+test('an error that arrives during a delivery round does not overtake the results of that round', async () => {
   const { run, settle, commit } = attempt()
   const got: string[] = []
   void run.step('first', async () => 1)
@@ -170,7 +170,7 @@ test('waits that end together do not cost a commit each', async () => {
   expect(done).toBe(50)
 })
 
-test('a step that is tried again as its handler fails has ended before anything is undone', async () => {
+test('a step that is retrying when its handler fails finishes before compensation starts', async () => {
   const { run, settle, commit } = attempt()
   const told: string[] = []
   const flaky = async ({ attempt }: { attempt: number }): Promise<void> => {

@@ -8,7 +8,7 @@ test.each([
   [100, 10, 200],
   [100, 0.5, 2000],
   [1, 5000, 0],
-])('%d at a time that take %d ms have %d in advance', (beside, ms, prefetch) => {
+])('concurrency %d with runs of %d ms prefetches %d runs', (beside, ms, prefetch) => {
   expect(prefetchOf(beside, ms)).toBe(prefetch)
 })
 
@@ -16,14 +16,14 @@ function ended(prefetch: Prefetch, times: number, ms: number, isPromise: boolean
   for (let i = 0; i < times; i++) prefetch.ended(ms, isPromise)
 }
 
-test('nothing waits in advance before it is known how long runs take, nor where they are long', () => {
+test('nothing is prefetched while the run duration is unknown or long', () => {
   const prefetch = new Prefetch(5)
   expect(prefetch.window).toBe(5)
   ended(prefetch, 20, 60_000, true)
   expect(prefetch.window).toBe(5)
 })
 
-test('quick runs have more in advance after a few, and none once they stall', () => {
+test('fast runs enable prefetching, and a stall disables it', () => {
   const prefetch = new Prefetch(5)
   ended(prefetch, 4, 1, true)
   expect(prefetch.window).toBe(5 + 100)
@@ -31,7 +31,7 @@ test('quick runs have more in advance after a few, and none once they stall', ()
   expect(prefetch.window).toBe(5)
 })
 
-test('a handler without promises has the thread for itself: none of its runs goes on beside another', () => {
+test('a synchronous handler is treated as having concurrency 1', () => {
   const prefetch = new Prefetch(100)
   ended(prefetch, 1, 1000, false)
   expect(prefetch.window).toBe(1)

@@ -36,7 +36,7 @@ function add(name: string, handle: AnyHandler, concurrency?: number): void {
   worker.add(name, new InlineExecutor(handle), concurrency)
 }
 
-/** Resolves when all frames have arrived; virtual time stands still. */
+/** Resolves when all frames have arrived. Virtual time does not advance. */
 async function settled(): Promise<void> {
   for (let i = 0; i < 20; i++) await new Promise(resolve => setImmediate(resolve))
 }
@@ -71,8 +71,8 @@ const runs = (...handles: number[]): void => engine.runs(handles.map(handle => (
 const kinds = (): Array<[number, string]> => engine.outcomes.map(({ handle, kind }) => [handle, kind])
 const bodyOf = (i: number): string => Buffer.from(engine.outcomes[i]?.body ?? []).toString()
 
-describe('hello', () => {
-  test('names the handlers with what each may have at a time, once a turn', async () => {
+describe('the hello message', () => {
+  test('lists each handler with its window, and is sent once per turn', async () => {
     add('a', () => 1)
     add('b', () => 1, 50)
     await settled()
@@ -94,7 +94,7 @@ describe('hello', () => {
     expect(engine.of('hello').at(-1)?.hello).toEqual({ ...hello, events: true })
   })
 
-  test('says what runs here, and a handler of the same name takes the place of the one before', async () => {
+  test('lists the active runs and the new window when a handler is replaced', async () => {
     const held = new Held()
     add('a', held.handle)
     runs(7)
@@ -112,7 +112,7 @@ describe('hello', () => {
 })
 
 describe('a run', () => {
-  test('is what the engine sent', async () => {
+  test('exposes the fields that the engine sent', async () => {
     const held = new Held()
     add('a', held.handle)
     engine.runs([
@@ -151,7 +151,7 @@ describe('a run', () => {
     ['a promise', async () => 'é', 'completed', '"é"'],
     // biome-ignore lint/suspicious/noThenProperty: what a handler may return
     ['a thenable', () => ({ then: (done: (value: number) => void) => done(3) }), 'completed', '3'],
-  ])('that gives %s completes with it', async (_, handle, kind, body) => {
+  ])('completes if the handler returns %s', async (_, handle, kind, body) => {
     add('a', handle)
     runs(1)
     await settled()
@@ -189,7 +189,7 @@ describe('a run', () => {
     ],
     ['no JSON: a function', () => () => 1, 'fatal', { code: 'INVALID' }],
     ['too much', () => 'é'.repeat(131_072), 'fatal', { code: 'INVALID' }],
-  ])('that throws or gives %s fails', async (_, handle, kind, error) => {
+  ])('fails if the handler throws or returns %s', async (_, handle, kind, error) => {
     add('a', handle)
     runs(1)
     await settled()
@@ -197,14 +197,14 @@ describe('a run', () => {
     expect(JSON.parse(bodyOf(0))).toMatchObject(error)
   })
 
-  test('tells when its handler is entered, if that is asked for', async () => {
+  test('reports its start only if the engine requests it', async () => {
     add('a', new Held().handle)
     engine.runs([{ handle: 1, wantsStarted: true }, { handle: 2 }])
     await settled()
     expect(engine.of('started')).toEqual([{ type: 'started', handle: 1, at: clock.now() }])
   })
 
-  test('its log and its progress come before its outcome, and nothing after', async () => {
+  test('sends logs and progress before its outcome, and drops them afterwards', async () => {
     let late: HandlerRun | undefined
     add('a', run => {
       late = run
@@ -221,7 +221,7 @@ describe('a run', () => {
     expect(told).toEqual([JSON.stringify({ at: clock.now(), line: 'line 1' }), '{"done":0.5}'])
   })
 
-  test('its follow-ups go with its completion, and with nothing else', async () => {
+  test('sends follow-up tasks only if it completes', async () => {
     add('a', run => {
       const id = run.schedule({ name: 'next' })
       if (run.payload === 'fail') throw new Error('no')
@@ -240,7 +240,7 @@ describe('a run', () => {
 })
 
 describe('concurrency', () => {
-  test('no more runs of a handler at a time than it may have; the rest wait in order', async () => {
+  test('runs beyond the concurrency of a handler wait in FIFO order', async () => {
     const [a, b] = [new Held(), new Held()]
     add('a', a.handle)
     add('b', b.handle, 1)
@@ -253,7 +253,7 @@ describe('concurrency', () => {
     expect(b.handles).toEqual([3, 6])
   })
 
-  test('a greater one starts what waits', async () => {
+  test('raising the concurrency starts waiting runs', async () => {
     const held = new Held()
     add('a', held.handle, 1)
     runs(1, 2, 3)
@@ -262,7 +262,7 @@ describe('concurrency', () => {
     expect(held.handles).toEqual([1, 2, 3])
   })
 
-  test('handlers that end at once are all run, without a stack of them', async () => {
+  test('20,000 synchronous runs complete without a stack overflow', async () => {
     let count = 0
     add('a', () => count++)
     engine.runs(Array.from({ length: 20_000 }, (_, handle) => ({ handle })))
@@ -271,9 +271,9 @@ describe('concurrency', () => {
     expect(engine.outcomes).toHaveLength(20_000)
   })
 
-  test('after two milliseconds of starting others get their turn, and the next handler comes first', async () => {
+  test('the worker yields after starting runs for 2 ms, and resumes with the next handler', async () => {
     const order: string[] = []
-    // Each start of `a` takes a millisecond of the thread.
+    // Each start of `a` blocks the thread for 1 ms.
     let elapsed = 0
     const ticking = {
       now: () => clock.now(),
@@ -309,7 +309,7 @@ describe('concurrency', () => {
     expect(order).toEqual(['a', 'a', 'b', 'a', 'a'])
   })
 
-  test('runs that wait behind slower ones go back, the last first', async () => {
+  test('runs stuck behind slow runs are returned to the engine, newest first', async () => {
     const held = new Held()
     add('a', held.handle)
     runs(1, 2, 3, 4)
@@ -328,7 +328,7 @@ describe('concurrency', () => {
     ])
   })
 
-  test('a handler that turns out quick has more in advance, and says so', async () => {
+  test('the worker announces a larger window for a fast handler', async () => {
     add('a', () => 1)
     engine.runs(Array.from({ length: 500 }, (_, handle) => ({ handle })))
     await settled()
@@ -344,7 +344,7 @@ describe('an abort', () => {
     ['overlap', /next occurrence/],
     ['closing', /node is closing/],
   ] as const)(
-    'for the reason %s reaches the signal of a running one, which holds its place',
+    'with reason %s triggers the signal of an active run, which keeps its slot',
     async (reason, why) => {
       const held = new Held()
       add('a', held.handle, 1)
@@ -371,7 +371,7 @@ describe('an abort', () => {
     expect(held.runs[0]?.signal.aborted).toBe(true)
   })
 
-  test('of one that waits gives it back, and it never starts', async () => {
+  test('returns a waiting run to the engine without starting it', async () => {
     const held = new Held()
     add('a', held.handle, 1)
     runs(1, 2, 3)
@@ -386,7 +386,7 @@ describe('an abort', () => {
   })
 })
 
-describe('an executor elsewhere', () => {
+describe('an external executor', () => {
   /** An executor without a thread: the test ends its runs. */
   class Elsewhere implements Executor {
     readonly runs: HandlerRun[] = []
@@ -412,7 +412,7 @@ describe('an executor elsewhere', () => {
     await settled()
   })
 
-  test('enters a handler later, and answers later still', async () => {
+  test('reports the start and the outcome asynchronously', async () => {
     const [first] = elsewhere.runs as [HandlerRun]
     expect(engine.of('started')).toEqual([])
     await clock.advanceBy(10)
@@ -427,7 +427,7 @@ describe('an executor elsewhere', () => {
     expect([bodyOf(0), elsewhere.runs.map(run => run.message.handle)]).toEqual(['"far"', [1, 2, 3]])
   })
 
-  test('loses an attempt, or could not begin it', async () => {
+  test('reports lost and unstarted attempts', async () => {
     const [first, second] = elsewhere.runs as [HandlerRun, HandlerRun]
     elsewhere.host.started(first)
     elsewhere.host.ended(first, 'lost', undefined, true)
@@ -440,7 +440,7 @@ describe('an executor elsewhere', () => {
     for (const outcome of engine.outcomes) expect(outcome).toMatchObject({ startedAt: 0, endedAt: 0 })
   })
 
-  test('is told to abort what it has, also when another has taken its place', async () => {
+  test('receives aborts for its runs, even after it was replaced', async () => {
     add('a', () => 1, 2)
     engine.abort(2, 'timeout')
     await settled()
@@ -448,8 +448,8 @@ describe('an executor elsewhere', () => {
   })
 })
 
-describe('the end', () => {
-  test('drain gives back what waits and what comes; what runs goes on', async () => {
+describe('shutdown', () => {
+  test('drain returns waiting and incoming runs, and lets active runs finish', async () => {
     const held = new Held()
     add('a', held.handle, 1)
     runs(1, 2)
@@ -465,14 +465,14 @@ describe('the end', () => {
     expect(kinds().at(-1)).toEqual([1, 'completed'])
   })
 
-  test('a run of a handler that was not announced is given back', async () => {
+  test('a run for an unannounced handler is returned to the engine', async () => {
     add('a', () => 1)
     engine.runs([{ handle: 4, handler: 1 }])
     await settled()
     expect(kinds()).toEqual([[4, 'unstarted']])
   })
 
-  test('when the engine is gone handlers are told, and what they return goes nowhere', async () => {
+  test('losing the engine aborts the handlers and discards their results', async () => {
     const held = new Held()
     add('a', held.handle)
     runs(1)
@@ -485,8 +485,8 @@ describe('the end', () => {
   })
 })
 
-describe('a worker that may die by its handlers', () => {
-  test('says that a run begins before its handler is entered, with the outcomes before', async () => {
+describe('a worker that its handlers can crash', () => {
+  test('flushes the start notice and earlier outcomes before it invokes a handler', async () => {
     const [ours, theirs] = channelPair()
     const careful = new FakeEngine(theirs)
     const ownLink = new EngineLink(ours)
@@ -520,7 +520,7 @@ describe('a worker that may die by its handlers', () => {
     ])
   })
 
-  test('gives back what waits once others run its handler, and is idle when the last run has ended', async () => {
+  test('returns waiting runs when a handler is released, and becomes idle after the last run', async () => {
     const held = new Held()
     add('a', held.handle, 1)
     await settled()

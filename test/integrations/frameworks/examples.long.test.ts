@@ -1,6 +1,6 @@
 /**
- * The examples of frameworks as a user has them: installed beside the packed package, built, started by their own scripts, asked, edited, and
- * stopped. All of it in a copy, as other tests build in this checkout at the same time.
+ * Installs the framework examples with the packed package, then builds, starts, queries, edits and stops them. The test
+ * uses a copy, because other tests build in this checkout concurrently.
  */
 
 import { execFile, spawn } from 'node:child_process'
@@ -13,7 +13,7 @@ import { createHttpClient } from '../../../src/index.ts'
 import { ROOT } from '../../architecture/source.ts'
 import { freePort } from '../../support/free-port.ts'
 
-/** By the file that has the handler. */
+/** Maps each example to the file that contains its handler. */
 const EXAMPLES = {
   express: 'app.ts',
   fastify: 'app.ts',
@@ -59,14 +59,14 @@ beforeAll(async () => {
   await cp(join(ROOT, 'examples', 'frameworks'), examples, { recursive: true, filter })
   await symlink(join(ROOT, 'node_modules'), join(scratch, 'node_modules'), 'junction')
   await npm(scratch, 'pack')
-  // The examples are to find nothing that they don't install.
+  // The examples must resolve only the packages that they install.
   for (const path of ['node_modules', ...PACKAGE]) await rm(join(scratch, path), { recursive: true })
   await npm(examples, 'ci', '--prefer-offline', '--ignore-scripts')
 }, LONG_MS)
 
 afterAll(() => rm(scratch, { recursive: true, force: true }), LONG_MS)
 
-test('the examples that nothing builds are right by their types', () => npm(examples, 'run', 'types'))
+test('the examples without a build step pass the type check', () => npm(examples, 'run', 'types'))
 
 test('the plugin works below a prefix and frees its data directory, and the module takes options from providers', async () => {
   const program = `
@@ -94,7 +94,7 @@ test('the plugin works below a prefix and frees its data directory, and the modu
 })
 
 describe.each(Object.entries(EXAMPLES))('%s', { timeout: LONG_MS }, (name, handlerFile) => {
-  test('runs tasks, has the page behind its login, and lets a run end at SIGTERM while a page is open', async () => {
+  test('runs tasks, requires a login for the dashboard, and finishes a run on SIGTERM with the dashboard open', async () => {
     const folder = join(examples, name)
     await npm(folder, 'run', 'build', '--if-present')
     await expect(rm(join(folder, 'data'), { recursive: true }), 'a build starts no node').rejects.toThrow(
@@ -133,10 +133,10 @@ describe.each(Object.entries(EXAMPLES))('%s', { timeout: LONG_MS }, (name, handl
     expect(app.output() + again.output()).not.toContain('Error')
   })
 
-  test('takes an edited handler in development, with no second node', async () => {
+  test('reloads an edited handler in development without starting a second node', async () => {
     const folder = join(examples, name)
     const app = await start(folder, 'dev')
-    // A watcher may start the process again at any time, and miss an edit meanwhile: then the file is saved once more.
+    // A watcher can miss an edit while it restarts the process, so the test saves the file repeatedly.
     await expect.poll(() => app.resultFor('ann'), PATIENT).toBe('reminded ann')
     const path = join(folder, handlerFile)
     const edited = (await readFile(path, 'utf8')).replace('`reminded ', '`told ')
@@ -154,7 +154,7 @@ describe.each(Object.entries(EXAMPLES))('%s', { timeout: LONG_MS }, (name, handl
   })
 })
 
-/** Runs a script of an example, without npm between it and its signals, until it answers. */
+/** Runs an example's script and waits until its server responds. Bypasses npm so that signals reach the process. */
 async function start(folder: string, script: string) {
   const { scripts } = JSON.parse(await readFile(join(folder, 'package.json'), 'utf8'))
   const port = await freePort()
@@ -177,7 +177,7 @@ async function start(folder: string, script: string) {
   const ask = (path: string, init?: RequestInit) => fetch(url + path, init)
   const jobs = createHttpClient({
     ...{ url: `${url}/jobs`, token: 'the-login-takes-its-place', timeoutMs: PATIENT.timeout },
-    // As the page calls from a browser.
+    // Send the headers that a browser sends for the dashboard.
     fetch: (to, init) =>
       fetch(to, {
         ...init,

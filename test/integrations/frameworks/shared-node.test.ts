@@ -13,13 +13,13 @@ afterEach(async () => {
   delete global[STARTED]
 })
 
-test('nothing starts before it is asked for, and all copies of a module get one node', async () => {
+test('sharedNode starts lazily, and all copies of a module share one node', async () => {
   const copies = [sharedNode(), sharedNode()]
   expect(global[STARTED]).toBeUndefined()
   expect(new Set(await Promise.all([...copies, ...copies].map(get => get()))).size).toBe(1)
 })
 
-test('the handlers of the newest copy run, also when a former one is called again', async () => {
+test('the handlers of the newest module copy win, even if an older copy is called again', async () => {
   const lines: string[] = []
   const copy = (said: string, concurrency = 5) =>
     sharedNode({ handlers: { say: () => said }, concurrency, log: line => lines.push(line) })
@@ -31,7 +31,7 @@ test('the handlers of the newest copy run, also when a former one is called agai
   expect(lines).toEqual([expect.stringContaining('with different options')])
 })
 
-test('a start that has failed is tried again; a closed node is not started again', async () => {
+test('sharedNode retries a failed start, but does not restart a closed node', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-shared-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
   const dataDir = join(folder, 'data')
@@ -43,7 +43,7 @@ test('a start that has failed is tried again; a closed node is not started again
   await expect((await sharedNode({ dataDir })()).status()).rejects.toMatchObject({ code: 'CLOSED' })
 })
 
-test('the lockfile of the examples names no registry, and fits each build of the package', () => {
+test('the lockfile of the examples pins neither a registry nor a build of the package', () => {
   const read = (path: string) => readFileSync(join(import.meta.dirname, '../../..', path), 'utf8')
   const lock = read('examples/frameworks/package-lock.json')
   const { version, dependencies } = JSON.parse(read('package.json'))

@@ -1,4 +1,6 @@
-/** The fence beside a value: in a map with versions, whose calls take turns at random, and in a table with a version column. */
+/**
+ * Tests compareAndSet() against an in-memory cell with random interleaving, and against a table with a version column.
+ */
 
 import { DatabaseSync } from 'node:sqlite'
 import * as fc from 'fast-check'
@@ -11,7 +13,7 @@ interface Written {
   readonly value: number
 }
 
-/** `turn` is awaited at the start and at the end of each call, so that calls of several attempts mix. */
+/** Awaits `turn` before and after each call, so that concurrent attempts interleave. */
 class Memory implements Cell<number, number> {
   kept: Kept<number, number> | undefined
   readonly history: Written[] = []
@@ -44,7 +46,7 @@ const runOf = (instant: number, fence: string | number) => ({
   fence,
 })
 
-test('attempts at the same time write in the order of their fences, and the newest stays', async () => {
+test('concurrent attempts write in fence order, and the newest write wins', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.scheduler(),
@@ -63,7 +65,7 @@ test('attempts at the same time write in the order of their fences, and the newe
   )
 })
 
-test('a change whose answer was lost is not made twice, if it asks whose the value is', async () => {
+test('an update that checks isOurs is not applied twice after a lost response', async () => {
   const cell = new Memory()
   const add = (value = 0, isOurs: boolean): number => (isOurs ? value : value + 5)
   expect(await compareAndSet(runOf(1, 7), cell, add)).toBe(true)
@@ -82,7 +84,7 @@ test('a change whose answer was lost is not made twice, if it asks whose the val
   expect(cell.kept?.value).toBe(10)
 })
 
-test('a table with a version column, whose value was there before any guard', async () => {
+test('compareAndSet works on an existing row that has no fence yet', async () => {
   const db = new DatabaseSync(':memory:')
   db.exec('create table stock (id text primary key, tea integer, fence text, version integer)')
   db.exec("insert into stock values ('tea', 40, null, 1)")
@@ -105,7 +107,7 @@ test('a table with a version column, whose value was there before any guard', as
   db.close()
 })
 
-test('fences of different tasks are not compared, and a value that never stands still is given up', async () => {
+test('compareAndSet rejects the fence of another task, an aborted run and endless contention', async () => {
   const cell = new Memory()
   await compareAndSet(runOf(1, 1), cell, () => 1)
   const other = { taskId: 'audit', idempotencyKey: 'audit@1', fence: 2 }

@@ -1,4 +1,4 @@
-/** Requests with an Idempotency-Key, to a server that keeps its rules and has the faults of a network. */
+/** Tests fetchOnce() against a server that honours Idempotency-Key and injects network faults. */
 
 import * as fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -29,7 +29,7 @@ function effectsOf(key: string): string[] {
   return server.effects.filter(([each]) => each === key).map(([, body]) => body)
 }
 
-test('whatever gets lost on the way, an answered request has one effect', async () => {
+test('a request takes effect exactly once under random network faults', async () => {
   const faults = fc.constantFrom<Fault>('cut before', 'cut after', 'slow', 'too many', 'proxy', 'none')
   const scripts = fc.sample(fc.array(faults, { maxLength: 4 }), { numRuns: 60, seed: 7 })
   await Promise.all(
@@ -43,7 +43,7 @@ test('whatever gets lost on the way, an answered request has one effect', async 
   )
 })
 
-test('a later attempt of the run sends the same key, and gets the kept answer', async () => {
+test('a later attempt sends the same key and receives the stored response', async () => {
   const { controller: _, ...run } = newRun()
   server.plan(run.idempotencyKey, ['cut after'])
   const body = JSON.stringify({ order: 17 })
@@ -62,7 +62,7 @@ test('a later attempt of the run sends the same key, and gets the kept answer', 
   ])
 })
 
-test('a form is sent in the same bytes each time, though its boundary is drawn', async () => {
+test('a retried form has identical bytes despite its random boundary', async () => {
   const run = newRun()
   server.plan(run.idempotencyKey, ['cut after', 'cut after'])
   const body = new FormData()
@@ -73,7 +73,7 @@ test('a form is sent in the same bytes each time, though its boundary is drawn',
   expect(others).toEqual([first, first])
 })
 
-test('422 is an answer: the key was used for something else, and no repetition changes that', async () => {
+test('a 422 response for a reused key is returned without a retry', async () => {
   const { idempotencyKey, signal } = newRun()
   await fetchOnce({ idempotencyKey, signal }, server.url, { method: 'POST', body: 'tea' })
   const { status } = await fetchOnce({ idempotencyKey, signal }, server.url, { method: 'POST', body: 'milk' })
@@ -81,7 +81,7 @@ test('422 is an answer: the key was used for something else, and no repetition c
   expect(askedBy(idempotencyKey)).toEqual(['tea', 'milk'])
 })
 
-test('Retry-After is waited for, in seconds or until a date; if that is too long its answer is given', async () => {
+test('Retry-After is honoured, and the response is returned if the delay is too long', async () => {
   const run = newRun()
   server.plan(run.idempotencyKey, ['too many'])
   server.retryAfter = '1'
@@ -99,7 +99,7 @@ test('Retry-After is waited for, in seconds or until a date; if that is too long
   }
 })
 
-test('an answer that does not come is given up, and asked for again', async () => {
+test('a request that times out is retried', async () => {
   const run = newRun()
   server.plan(run.idempotencyKey, ['silent'])
   const { status } = await fetchOnce(run, server.url, { method: 'POST', body: 'tea', timeout: '200ms' })
@@ -111,7 +111,7 @@ test('an answer that does not come is given up, and asked for again', async () =
   )
 })
 
-test("the run's signal ends a request, and a pause between two", async () => {
+test('the signal of the run aborts a request or a retry delay', async () => {
   for (const fault of ['silent', 'too many'] as const) {
     const { controller, ...run } = newRun()
     server.plan(run.idempotencyKey, [fault])
@@ -126,7 +126,7 @@ test("the run's signal ends a request, and a pause between two", async () => {
   }
 })
 
-test('a far side that knows no keys is asked again only if it has surely done nothing', async () => {
+test('with keyed: false, a request is retried only if it certainly had no effect', async () => {
   const unclear = newRun()
   server.plan(unclear.idempotencyKey, ['too many', 'cut after'])
   server.retryAfter = '0'
@@ -163,7 +163,7 @@ test('a far side that knows no keys is asked again only if it has surely done no
   expect(tries).toBeGreaterThan(1)
 })
 
-test('two requests of a run need names, and headers of the caller stay', async () => {
+test('different requests in one run need names, and an explicit key header is preserved', async () => {
   const run = newRun()
   const send = (body: string, name?: string, headers: HeadersInit = {}): Promise<Response> =>
     fetchOnce(run, server.url, { method: 'POST', body, name, headers })

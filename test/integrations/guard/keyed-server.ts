@@ -1,6 +1,7 @@
 /**
- * A far side that keeps the IETF's draft on Idempotency-Key: one effect for each key, whose answer is kept; 409 while the first request is under
- * way, 422 for the same key with another body. And it has the faults of a network and of proxies, one for each request, as a script says.
+ * An HTTP server that implements the IETF Idempotency-Key draft. Each key has one effect and a stored response. The
+ * server responds with 409 while the first request is in flight, and with 422 if a key is reused with another body.
+ * Tests can script one network or proxy fault per request.
  */
 
 import { once } from 'node:events'
@@ -12,11 +13,11 @@ export type Fault =
   | 'none'
   /** The request is lost. */
   | 'cut before'
-  /** It is carried out, and the answer lost. */
+  /** The request executes, but the response is lost. */
   | 'cut after'
-  /** The same, and the connection stays open. */
+  /** The request executes, and the connection stays open without a response. */
   | 'silent'
-  /** It is carried out later; until then the key is under way. */
+  /** The request executes after a delay. Its key is in flight until then. */
   | 'slow'
   | 'too many'
   | 'conflict'
@@ -30,12 +31,12 @@ export interface Asked {
 
 export class KeyedServer {
   readonly url: string
-  /** Each request, in the order in which they came. */
+  /** All requests in arrival order. */
   readonly asked: Asked[] = []
-  /** Bodies that were carried out, by their keys. */
+  /** The key and body of each executed request. */
   readonly effects: Array<readonly [key: string, body: string]> = []
   readonly #faults = new Map<string, Fault[]>()
-  /** Undefined: under way. */
+  /** The body and completion state of the first request for each key. */
   readonly #answers = new Map<string, { readonly body: string; isDone: boolean }>()
   readonly #server: ReturnType<typeof createServer>
   /** Sent with 429. */
@@ -54,7 +55,7 @@ export class KeyedServer {
     return new KeyedServer(server)
   }
 
-  /** What happens to the requests of a key, one after the other; then nothing. */
+  /** Sets the faults for successive requests with this key. Later requests have no fault. */
   plan(key: string, faults: readonly Fault[]): void {
     this.#faults.set(key, [...faults])
   }

@@ -1,6 +1,6 @@
 /**
- * What once() and latest() have to answer, by a model of two maps, and the same scripts for every database: one attempt after the other, each
- * committed or rolled back.
+ * A reference model of once() and latest(). Every database runs the same scripts of sequential attempts, each of which
+ * commits or rolls back.
  */
 
 import * as fc from 'fast-check'
@@ -15,7 +15,7 @@ export interface Attempt {
   readonly isCommitted: boolean
 }
 
-/** Asks the guard in a transaction of its own, which ends as the attempt says. */
+/** Calls the guard in a new transaction, then commits or rolls back as the attempt specifies. */
 export type Ask = (attempt: Attempt) => Promise<boolean>
 
 export function runOf({ task, instant, fence }: Pick<Attempt, 'task' | 'instant' | 'fence'>): {
@@ -26,7 +26,7 @@ export function runOf({ task, instant, fence }: Pick<Attempt, 'task' | 'instant'
   return { taskId: task, idempotencyKey: `${task}@${instant}`, fence }
 }
 
-/** As a node writes them: its boot, and a number that grows. */
+/** Formats a fence as a node does: the boot number followed by a counter. */
 export function fenceText(boot: number, n: number): string {
   return `${String(boot).padStart(10, '0')}-${String(n).padStart(16, '0')}`
 }
@@ -34,7 +34,7 @@ export function fenceText(boot: number, n: number): string {
 const attempts = fc.array(
   fc.record({
     kind: fc.constantFrom('once' as const, 'latest' as const),
-    // Two that differ in case alone, as some databases hold them for one.
+    // Two IDs differ only in case, because some databases compare case-insensitively.
     task: fc.constantFrom('order-1', 'Order-1', 'order-10'),
     instant: fc.integer({ min: 1, max: 2 }),
     fence: fc.oneof(
@@ -45,7 +45,7 @@ const attempts = fc.array(
           fc.integer({ min: 1, max: 11 }),
           fc.integer({ min: 0, max: 2 }),
         )
-        // The longer ones have a third part, as fences of a log have.
+        // Fences from a consensus log have a third part.
         .map(([boot, n, place]) => `${fenceText(boot, n)}${place === 0 ? '' : `-${place}`}`),
     ),
     name: fc.constantFrom(undefined, 'mail'),
@@ -54,7 +54,7 @@ const attempts = fc.array(
   { maxLength: 25 },
 )
 
-/** Each script has tasks of its own, so that one table serves all. */
+/** Compares the guard with the model. Each script uses its own task IDs, so all scripts can share one table. */
 export async function expectAsModel(ask: Ask, numRuns: number): Promise<void> {
   let script = 0
   await fc.assert(
@@ -80,7 +80,7 @@ export async function expectAsModel(ask: Ask, numRuns: number): Promise<void> {
   )
 }
 
-/** [0, n, 0] of a number, [boot, n, place] of a text: boots begin with 1. */
+/** Returns [0, n, 0] for a numeric fence and [boot, n, place] for a string. Boot numbers start at 1. */
 function numbersOf(fence: string | number): readonly number[] {
   if (typeof fence === 'number') return [0, fence, 0]
   const [boot = 0, n = 0, place = 0] = fence.split('-').map(Number)

@@ -1,6 +1,6 @@
 /**
- * Many attempts at the same time, each on a connection of its own, on any server: some are rolled back, some lose their connection, and all
- * are made again until one has an answer. What the tables have in the end is judged.
+ * Runs concurrent attempts on separate connections. Some roll back or lose their connection, and are retried until they
+ * succeed. The tests then check the tables.
  */
 
 import { latest, once, type Transaction } from '../../../src/integrations/guard/index.ts'
@@ -9,7 +9,7 @@ import { fenceText } from './model.ts'
 export interface Session {
   readonly connection: Transaction
   query(text: string): Promise<unknown>
-  /** Ends it without a word to the server, as a process does that dies. */
+  /** Destroys the connection without notifying the server, as a crashing process does. */
   drop(): void
   close(): Promise<void>
 }
@@ -18,7 +18,7 @@ export type Connect = () => Promise<Session>
 
 export const EFFECTS = 'create table effects (n integer not null, run varchar(100) not null)'
 
-/** Of each run all attempts begin at once. `n` tells them apart; a dropped or rolled back one is followed by another. */
+/** Starts all attempts of a run concurrently, numbered by `n`. Dropped and rolled-back attempts are retried. */
 export async function raceOnce(
   connect: Connect,
   begin: string,
@@ -43,7 +43,7 @@ export async function raceOnce(
 export const WRITES =
   'create table writes (n integer not null, task varchar(100) not null, place integer not null)'
 
-/** Each attempt writes its number, and how many have written before it: what comes later has to be greater. */
+/** Each attempt writes its number and the count of earlier writes. Later writes must have greater numbers. */
 export async function raceLatest(
   connect: Connect,
   begin: string,
@@ -54,7 +54,7 @@ export async function raceLatest(
     Array.from({ length: attempts }, (_, n) =>
       untilAnswered(connect, async (session, tries) => {
         await session.query(begin)
-        // The first ones are from the time when fences were numbers.
+        // The first attempts use legacy numeric fences.
         const fence = n < 3 ? n : fenceText(1 + Math.floor(n / 5), n)
         if (await latest(session.connection, { taskId: task, fence }))
           await session.query(
@@ -68,7 +68,7 @@ export async function raceLatest(
   )
 }
 
-/** As a scheduler does: an attempt that failed, for whatever reason, is made again. */
+/** Retries an attempt after any failure, as a scheduler does. */
 async function untilAnswered(
   connect: Connect,
   attempt: (session: Session, tries: number) => Promise<boolean>,

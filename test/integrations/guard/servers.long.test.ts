@@ -56,7 +56,7 @@ async function expectOlderRefused(server: Server, begin: string, level: string):
   }
 }
 
-/** COMMIT is carried out, and its answer lost; or the connection is lost before it. */
+/** Checks a connection loss before COMMIT, and the loss of the response to COMMIT. */
 async function expectLostCommits(server: Server, proxy: TcpProxy, through: Connect): Promise<void> {
   for (const isSent of [true, false]) {
     const key = { idempotencyKey: `lost@${Number(isSent)}` }
@@ -114,7 +114,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     pool = new pg.Pool({ connectionString: url, max: 20 })
     pool.on('error', ignore)
     bed = { connect, rows: async text => (await pool.query(text)).rows }
-    // As many processes as start at once.
+    // Simulate several processes that start concurrently.
     tables = await Promise.all(Array.from({ length: 5 }, () => guardTables(node, pool)))
     await pool.query(`${EFFECTS}; ${WRITES}`)
   })
@@ -125,17 +125,17 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     await server.stop()
   })
 
-  test('answers as a model of two maps does', () => expectAnswersOf(bed))
+  test('the guards match the reference model', () => expectAnswersOf(bed))
 
   describe.each(['read committed', 'repeatable read', 'serializable'])('%s', level => {
     const begin = `begin isolation level ${level}`
 
-    test('attempts at the same time have one effect', () => expectOneEffect(bed, begin, level))
+    test('concurrent attempts have one effect', () => expectOneEffect(bed, begin, level))
 
     test('no older attempt writes after a newer one', () => expectOlderRefused(bed, begin, level))
   })
 
-  test('a lost answer to COMMIT makes no second effect, a lost transaction no missing one', async () => {
+  test('a lost COMMIT response or a lost transaction results in exactly one effect', async () => {
     const proxy = await TcpProxy.to(server.port)
     await expectLostCommits(bed, proxy, async () => {
       const client = new pg.Client({ connectionString: url.replace(`:${server.port}`, `:${proxy.port}`) })
@@ -146,7 +146,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     await proxy.stop()
   })
 
-  test('Drizzle, and Knex, by a function that gives the rows of a statement', async () => {
+  test('the guards work with Drizzle and Knex through a SQL tag function', async () => {
     const answers: boolean[] = []
     for (let i = 0; i < 2; i++)
       await drizzle(pool).transaction(async tx => {
@@ -161,7 +161,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     expect(answers).toEqual([true, false, true, false])
   })
 
-  test('a role that may only read and write rows is enough, where a migration has made the tables', async () => {
+  test('row privileges suffice if a migration created the tables', async () => {
     const database = server.database()
     const [, migration = ''] = /```sql\n(.*?)```/s.exec(textOf('docs/guides/idempotency.md')) ?? []
     const rights =
@@ -176,12 +176,12 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     await client.query('commit')
     client.release()
     await made.close()
-    // Nothing is old; else it says what it may not.
+    // No row has expired, so the missing delete privilege causes no warning.
     expect(lines).toEqual([])
     await own.end()
   })
 
-  test('a pool, and a connection without a transaction, are refused before anything is written', async () => {
+  test('a pool or a connection without a transaction is rejected before any write', async () => {
     expect(() => once(pool, run, 'outside')).toThrow(/transaction .*Pool.* open/)
     const client = await pool.connect()
     expect(() => once(client, run, 'outside')).toThrow(/transaction .*Client.* open/)
@@ -224,7 +224,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     await server.stop()
   })
 
-  test('answers as a model of two maps does', () => expectAnswersOf(bed))
+  test('the guards match the reference model', () => expectAnswersOf(bed))
 
   describe.each(['read committed', 'repeatable read', 'serializable'])('%s', level => {
     const connect = async (): Promise<Session> => {
@@ -233,20 +233,19 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
       return session
     }
 
-    test('attempts at the same time have one effect', () =>
-      expectOneEffect({ ...bed, connect }, 'begin', level))
+    test('concurrent attempts have one effect', () => expectOneEffect({ ...bed, connect }, 'begin', level))
 
     test('no older attempt writes after a newer one', () =>
       expectOlderRefused({ ...bed, connect }, 'begin', level))
   })
 
-  test('a lost answer to COMMIT makes no second effect, a lost transaction no missing one', async () => {
+  test('a lost COMMIT response or a lost transaction results in exactly one effect', async () => {
     const proxy = await TcpProxy.to(server.port)
     await expectLostCommits(bed, proxy, connectTo(server.url.replace(`:${server.port}`, `:${proxy.port}`)))
     await proxy.stop()
   })
 
-  test('Knex, by a function that gives the rows of a statement', async () => {
+  test('the guards work with Knex through a SQL tag function', async () => {
     const query = knex({ client: 'mysql2', connection: server.url })
     const answers: boolean[] = []
     for (const fence of [fenceText(2, 1), fenceText(1, 9)])
@@ -258,7 +257,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     expect(answers).toEqual([true, true, false, false])
   })
 
-  test('a pool, and a connection without a transaction, are refused, and nothing is taken for done', async () => {
+  test('a pool or a connection without a transaction is rejected, and the run is not marked as done', async () => {
     expect(() => once(pool, run, 'outside')).toThrow(/transaction .*Pool.* open/)
     const connection = await pool.getConnection()
     const refusal = /transaction .*Connection.* open/
@@ -267,15 +266,15 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     await connection.beginTransaction()
     expect(await once(connection, run, 'outside')).toBe(true)
     await connection.rollback()
-    // A transaction begins by itself.
+    // Without autocommit, a transaction begins implicitly.
     await connection.query('set autocommit = 0')
     expect(await once(connection, run, 'outside')).toBe(true)
     await connection.query('rollback')
     connection.destroy()
   })
 
-  test('what an attempt saw when its transaction began is no answer', async () => {
-    // In one and the same millisecond, so that the older attempt changes nothing in the row.
+  test('a stale transaction snapshot does not let an older attempt write', async () => {
+    // Freeze the clock so that the older attempt changes nothing in the row.
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() })
     onTestFinished(() => void vi.useRealTimers())
     const [older, newer] = [await pool.getConnection(), await pool.getConnection()]
@@ -290,12 +289,12 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     await older.query('select * from carillon_fences')
     await newer.beginTransaction()
     expect(await ask(newer, 7)).toBe(true)
-    // Later versions refuse the statement itself.
+    // Newer MariaDB versions reject the statement itself.
     expect(await ask(older, 5).catch(() => false)).toBe(false)
     for (const connection of [older, newer]) connection.destroy()
   })
 
-  test('old rows go, while the transaction of another is open', async () => {
+  test('expired rows are deleted while another transaction is open', async () => {
     const session = await bed.connect()
     await session.query(
       "insert into carillon_once (id, seen_at) values ('old@1', '2020-01-01T00:00:00.000Z')",

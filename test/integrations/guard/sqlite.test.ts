@@ -1,4 +1,4 @@
-/** once() and latest() in a file, with Node's own driver; and what they refuse. */
+/** Tests once(), latest() and their argument checks with node:sqlite. */
 
 import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, expect, test } from 'vitest'
@@ -26,7 +26,7 @@ afterEach(async () => {
   db.close()
 })
 
-/** A function, as libraries give one. */
+/** A SQL tag function like those that query libraries provide. */
 const tag: SqlTag = (strings, ...values) => db.prepare(strings.join('?')).all(...values)
 
 function within<T>(work: () => T, isCommitted = true): T {
@@ -38,7 +38,7 @@ function within<T>(work: () => T, isCommitted = true): T {
   }
 }
 
-test('answers as a model of two maps does, at once', async () => {
+test('the guards match the reference model synchronously', async () => {
   const ask = async (attempt: Attempt): Promise<boolean> => {
     const { kind, name, isCommitted } = attempt
     const run = runOf(attempt)
@@ -47,7 +47,7 @@ test('answers as a model of two maps does, at once', async () => {
   await expectAsModel(ask, 300)
 })
 
-test('answers the same through a function, which does not say whose statements it runs', async () => {
+test('the guards match the reference model through a SQL tag function of unknown dialect', async () => {
   const ask = async ({ kind, name, isCommitted, ...attempt }: Attempt): Promise<boolean> => {
     db.exec('begin')
     const run = runOf(attempt)
@@ -58,7 +58,7 @@ test('answers the same through a function, which does not say whose statements i
   await expectAsModel(ask, 100)
 })
 
-test('steps are told apart, whatever their names, and long keys are not cut to the same', () => {
+test('similar step names and long keys do not collide', () => {
   const key = (idempotencyKey: string, name?: string): boolean =>
     within(() => once(db, { idempotencyKey }, name))
   const long = 'x'.repeat(300)
@@ -72,7 +72,7 @@ test('steps are told apart, whatever their names, and long keys are not cut to t
   expect([key(`${long}a`), key(`${long}b`), key(`${long}a`)]).toEqual([true, true, false])
 })
 
-test('refuses what would drop the work, or do it without a guard', async () => {
+test('the guards reject arguments that would skip the work or leave it unguarded', async () => {
   expect(() => once(db, run)).toThrow(/transaction .*DatabaseSync.* open/)
   expect(db.prepare('select * from carillon_once').all()).toEqual([])
   db.exec('begin')
@@ -82,13 +82,13 @@ test('refuses what would drop the work, or do it without a guard', async () => {
   expect(() => once(db, run, '')).toThrow(/name/)
   expect(() => once(db, { idempotencyKey: '' })).toThrow(/idempotencyKey/)
   await expect(Promise.resolve(once(undefined as never, run))).rejects.toThrow(/transaction/)
-  // As $executeRaw of Prisma answers: how many rows, but not which.
+  // Prisma's $executeRaw returns a row count instead of the rows.
   await expect(once(() => 1, run)).rejects.toThrow(/rows, .*\$queryRaw/)
   await expect(once(() => [], run)).rejects.toThrow(/rows/)
   db.exec('rollback')
 })
 
-test('a table with ids alone is completed, and what it knows stays', async () => {
+test('a table with only an id column is migrated and keeps its rows', async () => {
   const old = new DatabaseSync(':memory:')
   old.exec(
     "create table carillon_once (id text primary key); insert into carillon_once values ('order-17@1')",
@@ -101,7 +101,7 @@ test('a table with ids alone is completed, and what it knows stays', async () =>
   old.close()
 })
 
-test('rows that nobody has asked for go by their age, others stay', async () => {
+test('old rows expire unless they were used recently', async () => {
   await tables.close()
   const insert = db.prepare('insert into carillon_once (id, seen_at) values (?, ?)')
   const daysAgo = (days: number): string => new Date(Date.now() - days * 86_400_000).toISOString()

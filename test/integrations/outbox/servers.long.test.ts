@@ -1,4 +1,4 @@
-/** The outbox in PostgreSQL and MariaDB, with their drivers and with libraries that stand on them. */
+/** Tests the outbox in PostgreSQL and MariaDB, with their drivers and with query libraries. */
 
 import { sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
@@ -38,7 +38,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
   beforeAll(async () => {
     server = await PostgresServer.start()
     pool = new pg.Pool({ connectionString: server.database() })
-    // Two of them, as two nodes have it.
+    // Two relays simulate two nodes.
     for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
   })
 
@@ -48,7 +48,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     await server.stop()
   })
 
-  test('what is committed runs once, what is rolled back never', async () => {
+  test('a committed task runs once, and a rolled-back task never runs', async () => {
     ran.length = 0
     const client = await pool.connect()
     for (const [payload, end] of [
@@ -65,7 +65,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     expect(ran).toEqual(['kept'])
   })
 
-  test('500 transactions at once give 500 tasks, each once', async () => {
+  test('500 concurrent transactions run 500 tasks once each', async () => {
     ran.length = 0
     const all = Array.from({ length: 500 }, (_, n) => n)
     await Promise.all(all.map(async n => enqueue(pool, { name: 'mail', payload: n })))
@@ -74,7 +74,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     expect([...ran].sort((a, b) => Number(a) - Number(b))).toEqual(all)
   })
 
-  test('Drizzle, and Knex, by a function that runs a statement', async () => {
+  test('enqueue works with Drizzle and Knex through a SQL tag function', async () => {
     ran.length = 0
     await drizzle(pool).transaction(async tx => {
       await enqueue((parts, ...values) => tx.execute(sql(parts, ...values)), {
@@ -98,7 +98,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     let isCut = false
     const dying = {
       closed: node.closed,
-      // Its tasks are scheduled, and its connection ends before it can say so.
+      // This relay schedules its tasks, but loses its connection before it deletes the rows.
       schedule: async (tasks: Parameters<typeof node.schedule>[0]) => {
         await node.schedule(tasks)
         if (!isCut)
@@ -119,7 +119,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
   })
 })
 
-test.runIf(hasPostgres)('the relay uses the table of a migration without the right to make one', async () => {
+test.runIf(hasPostgres)('the relay uses an existing table without the CREATE privilege', async () => {
   const server = await PostgresServer.start()
   onTestFinished(() => server.stop())
   server.sql('revoke create on schema public from public; create role shop login')
@@ -143,7 +143,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
 
   afterAll(() => server.stop())
 
-  test('what is committed runs once, what is rolled back never', async () => {
+  test('a committed task runs once, and a rolled-back task never runs', async () => {
     ran.length = 0
     const pool = mysql.createPool({ uri: server.url })
     const relay = await relayOutbox(node, pool, { log })
@@ -167,7 +167,7 @@ describe.runIf(hasMariaDb)('MariaDB', () => {
     await pool.end()
   })
 
-  test('letters arrive that its tables do not know', async () => {
+  test('payload characters outside the character set of the table are preserved', async () => {
     const pool = mysql.createPool({ uri: server.url })
     onTestFinished(() => pool.end())
     await pool.query('drop table if exists carillon_outbox')

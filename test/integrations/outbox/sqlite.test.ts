@@ -1,4 +1,4 @@
-/** The outbox in a file, with the drivers that Node and bun have; and what enqueue refuses. */
+/** Tests the outbox in SQLite, and the argument checks of enqueue(). */
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -41,7 +41,7 @@ async function until(isSo: () => boolean): Promise<void> {
   expect(isSo()).toBe(true)
 }
 
-test('a task is scheduled with its transaction, and with a rolled back one never', async () => {
+test('a task is scheduled only if its transaction commits', async () => {
   await relayOutbox(node, file, { log })
   app.exec("begin; insert into orders (item) values ('tea')")
   const { id } = await enqueue(app, { name: 'mail', payload: { order: 1 } })
@@ -62,7 +62,7 @@ test('a task is scheduled with its transaction, and with a rolled back one never
   expect(lines).toEqual([])
 })
 
-test('a row that a relay has scheduled and not deleted makes no second task', async () => {
+test('relaying a row twice creates only one task', async () => {
   const relay = await relayOutbox(node, file, { log })
   await relay.close()
   await enqueue(app, { name: 'mail', payload: 1 })
@@ -90,7 +90,7 @@ test('`after` counts from the call, though the row is relayed later', async () =
   expect(nextAt).toBeLessThanOrEqual(to + 3_600_000)
 })
 
-test('a row that can never be scheduled stays, with the reason, and keeps none behind it waiting', async () => {
+test('an invalid row is kept with the reason and does not block later rows', async () => {
   const relay = await relayOutbox(node, file, { log })
   const insert = app.prepare('insert into carillon_outbox (id, tasks) values (?, ?)')
   insert.run('1', 'no json')
@@ -105,7 +105,7 @@ test('a row that can never be scheduled stays, with the reason, and keeps none b
   expect(lines).toHaveLength(2)
 })
 
-test('what schedule refuses is refused before anything is written, at once', () => {
+test('enqueue throws synchronously for an invalid task and writes nothing', () => {
   app.exec('create table carillon_outbox (id text, tasks text, refused text)')
   const refused = (task: unknown): string => {
     try {
@@ -124,7 +124,7 @@ test('what schedule refuses is refused before anything is written, at once', () 
   expect(left()).toEqual([])
 })
 
-test('a transaction that is not synchronous has the refusal in the promise', async () => {
+test('enqueue rejects its promise instead of throwing if the transaction is asynchronous', async () => {
   const client = { query: () => Promise.reject(new Error('never asked')) }
   const tag = (): never => {
     throw new Error('never asked')
@@ -136,7 +136,7 @@ test('a transaction that is not synchronous has the refusal in the promise', asy
   await expect(enqueue(undefined as never, { name: 'mail' })).rejects.toThrow(/transaction/)
 })
 
-test('a function that runs a statement gets the parts of a template, and its values', async () => {
+test('a SQL tag function receives the template strings and values', async () => {
   const seen: unknown[][] = []
   await enqueue((strings, ...values) => seen.push([strings.join('?'), strings.raw.length, ...values]), {
     name: 'mail',
@@ -152,11 +152,11 @@ test('a function that runs a statement gets the parts of a template, and its val
   ])
 })
 
-test('a single connection is no place to relay from', async () => {
+test('relayOutbox rejects a single connection in place of a pool', async () => {
   await expect(relayOutbox(node, { query: () => undefined } as never)).rejects.toThrow(/pool/)
 })
 
-test('a client over HTTP relays as well, until the relay is closed', async () => {
+test('relayOutbox works with an HTTP client', async () => {
   const handlers = { mail: (run: Run): void => void ran.push(run.payload) }
   await using far = await createNode({
     http: { listen: '127.0.0.1:0', token: 'a-secret-of-my-own' },
@@ -170,7 +170,7 @@ test('a client over HTTP relays as well, until the relay is closed', async () =>
   await relay.close()
 })
 
-test('what can not schedule is refused', async () => {
+test('relayOutbox rejects a target without schedule()', async () => {
   for (const wrong of [undefined, {}, file])
     await expect(relayOutbox(wrong as never, file)).rejects.toMatchObject({ code: 'INVALID', field: 'node' })
 })
